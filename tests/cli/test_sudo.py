@@ -550,6 +550,46 @@ def plain_sudo(laptop: UserAndRoot) -> Callable[..., Done]:
     return partial(laptop.sudo, *DPIP, HOME=str(laptop.folder), SUDO_UID=str(NOBODY))
 
 
+def test_a_caller_who_cannot_read_python_still_gets_an_answer(
+    laptop: UserAndRoot, plain_sudo: Callable[..., Done]
+) -> None:
+    succeeds(laptop.user(*DPIP, "config", "set", "page_max_age", "60s"))
+    succeeds(laptop.user(*DPIP, "block", "six", "--why", "old"))
+    closed = laptop.folder / "closed"
+    closed.mkdir(0o700)
+    # A second name for Python's library comes first on the path, and the real one is hidden.
+    library = Path(os.__file__).parent
+    laptop.mounts += (
+        f" mkdir -p {closed}/lib; mount --bind {library} {closed}/lib;"
+        f" mount -t tmpfs none {library}/tomllib; mount -t tmpfs none {library}/urllib;"
+    )
+    as_root = partial(plain_sudo, PYTHONPATH=f"{closed}/lib")
+    assert "the block of six" in as_root("download", "demo").stderr
+    with_users_home = as_root("download", "demo", HOME=str(laptop.home))
+    assert "root would ignore" in with_users_home.stderr
+    succeeds(as_root("block", "six", "--why", "old"))
+    succeeds(as_root("download", "demo"))
+    assert laptop.files_of_root() == []
+
+
+@pytest.mark.full
+def test_other_users_of_a_global_setup_use_only_the_node_of_root(laptop: UserAndRoot) -> None:
+    (etc := laptop.folder / "etc").mkdir()
+    (etc / "profile.d").mkdir()
+    shutil.copy("/etc/passwd", etc)
+    awk = programs.require("awk").resolve()
+    (laptop.folder / "awk").symlink_to(awk)  # Debian's link leads through /etc.
+    laptop.mounts += f" mount --bind {etc} /etc;"
+    as_owner = partial(laptop.sudo, HOME=str(laptop.folder))
+    succeeds(as_owner(*DPIP, "setup", "--global"))
+    shell = ("sh", "-ec", '. /etc/profile.d/dpip.sh; echo "[$PIP_NO_INDEX]"')
+    assert laptop.user(*shell).stdout == "[]\n"
+    succeeds(as_owner(*DPIP, "node", "stop"))
+    done = laptop.user(*shell)
+    assert done.stdout == "[1]\n"
+    assert "Tell its administrator" in done.stderr
+
+
 def test_plain_sudo_stops_until_root_has_the_rules_of_its_caller(
     laptop: UserAndRoot, plain_sudo: Callable[..., Done]
 ) -> None:

@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 from tests.cli.commands.new_user import in_new_shell, index, pip, run, user
+from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, dpip_without_root, node
 from tests.lib.ports import free_port
 from tests.lib.timeouts import expiring
@@ -93,8 +94,8 @@ def test_a_new_shell_does_not_wait_for_long(user: Path, tmp_path: Path, obstacle
             (tmp_path / "sitecustomize.py").write_text(code)
         # Like a login bash, this reads the startup file twice. `run` also waits for its pipes.
         shell = run("env", f"PYTHONPATH={tmp_path}", "sh", "-euc", ". ~/.profile; . ~/.profile")
-    note = "dpip: The node is not ready yet. If pip or uv fail, run `dpip doctor`.\n"
-    assert (shell.returncode, shell.stderr) == (0, note)
+    assert (shell.returncode, shell.stderr.count("The node is not ready yet")) == (0, 1)
+    assert "indexes are off" in shell.stderr
     # The start has gone on.
     until(lambda: read_record(find_home()))
     assert in_new_shell(*DPIP, "doctor").returncode == 0
@@ -140,6 +141,41 @@ def test_tools_name_dpip_until_the_next_shell_starts_the_node(user: Path, way: s
     assert (shell.returncode, shell.stdout) == (0, "")
     assert "+ demo==1.0" in run("env", *of_uv, *UV_INSTALL).stderr
     assert "-m dpip" not in run("sh", "-x", str(user / ".config/uv/dpip-check.sh")).stderr
+
+
+@pytest.mark.full_except("sh-variables")
+@pytest.mark.parametrize("case", ["sh-variables", "bash-file", "zsh-variables", "fish-variables"])
+def test_a_new_shell_asks_no_other_program_on_the_nodes_port(user: Path, case: str) -> None:
+    name, way = case.split("-")
+    if (shell := shutil.which(name)) is None:
+        pytest.skip(f"{name} is not installed")
+    port, load = free_port(), f". {user}/.config/uv/dpip.sh"
+    assert dpip("setup", "--uv", way, "--port", str(port)).returncode == 0
+    kill_node()
+    install = f"{sys.executable} -m pip download demo || {' '.join(UV_INSTALL)}"
+    with FixtureIndex(port=port) as stranger:
+        done = run(shell, "-c", f"{load}; env -0; {install} >&2")
+    assert [seen.path for seen in stranger.requests if "demo" in seen.path] == []
+    assert done.returncode != 0
+    assert "indexes are off in this shell" in done.stderr
+
+    # A shell that has inherited those variables loses them once the node is back.
+    inherited = [line for line in done.stdout.split("\0") if line.endswith("=1")]
+    assert "PIP_NO_INDEX=1" in inherited
+    done = run("env", *inherited, shell, "-c", f"{load}; {install.replace('||', '&&')}")
+    assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.full
+def test_a_node_on_another_port_does_not_count() -> None:
+    assert dpip("setup").returncode == 0
+    kill_node()
+    assert dpip("node", "start", "--port", str(free_port())).returncode == 0
+    done = in_new_shell("printenv", "PIP_NO_INDEX")
+    assert done.stdout == "1\n"
+    assert "does not listen on port" in done.stderr
+    undone = in_new_shell(*DPIP, "setup", "--undo")
+    assert "`unset UV_PROXY_INDEX PIP_NO_INDEX UV_OFFLINE`" in undone.stdout
 
 
 def test_a_new_terminal_says_when_the_person_has_to_sign_in_again(user: Path) -> None:
@@ -234,7 +270,7 @@ def test_with_rules_no_tool_bypasses_an_uninstalled_node(
     installation.unlink()
     done = in_new_shell(*UV_INSTALL)
     assert done.returncode != 0
-    assert "/dpip/upstream/" in done.stderr
+    assert "network was disabled" in done.stderr
     assert "dpip setup --undo" in done.stderr
 
 
@@ -317,7 +353,7 @@ def test_the_note_after_an_uninstall_has_all_steps(installation: Path) -> None:
     assert record is not None
     installation.unlink()
     note = in_new_shell("true").stderr
-    assert "`UV_PROXY_INDEX= uv tool install --no-config .`" in note
+    assert "`UV_OFFLINE=0 UV_PROXY_INDEX= uv tool install --no-config .`" in note
     assert "marked as replaced" in note
     assert f"`kill {record.pid}`" in note
 

@@ -33,6 +33,9 @@ def set_up_in_office(home: Path, environ: dict[str, str]) -> None:
         scripts=[script],
         last_shell=home,
         seconds=1,
+        port=1,
+        owner=0,
+        reload="",
     )
     for path, text in ((script, add_line("", *check.lines())), (Home(home).setup_record, "{}")):
         path.parent.mkdir(parents=True, exist_ok=True)

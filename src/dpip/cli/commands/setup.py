@@ -241,7 +241,8 @@ def about_open_shells(restored: Iterable[str]) -> list[str]:
     if not any(Path(name).name == shell_files.SCRIPT_NAME for name in restored):
         return []
     # It stops if the variables name an index that was in uv.toml, such as a team's.
-    return [f"note: in open shells, run `unset {PROXY_VARIABLE}`, or uv may fail"]
+    names = " ".join(shell_files.variables_to_unset(os.environ))
+    return [f"note: in open shells, run `unset {names}`, or uv may fail"]
 
 
 def describe(answer: dict[str, Any], *, dry_run: bool) -> Iterator[str]:

@@ -103,8 +103,7 @@ def make_plan(
         variables = setup.uv_variables(url, indexes)
     # The variables of an earlier setup name indexes in uv's file, so they last as long as that.
     if tools & {"uv", team_credentials.UV_CREDENTIALS} or not _has_uv_variables(scope):
-        tool_files = [each.path for each in changes if each.path]
-        changes += setup.shell_changes(scope, os.environ, config, variables, tool_files)
+        changes = [*changes, *setup.shell_changes(scope, os.environ, config, variables, changes)]
     files = {each.path: each for each in changes if each.path}
     for path in files:
         # Here already, so that nothing is left half done.

@@ -45,6 +45,7 @@ from dpip.base.pip.config import in_file, in_text, pip_files, pip_settings, read
 from dpip.base.pip.indexes import public_index
 from dpip.base.pip.program import SITE_PACKAGES
 from dpip.base.system import users
+from dpip.base.system.files import user_id
 from dpip.base.system.places import uv_configuration
 from dpip.base.system.programs import find_program
 from dpip.base.system.venv_file import venv_in
@@ -247,15 +248,16 @@ def shell_changes(
     environ: Mapping[str, str],
     settings: Settings,
     variables: Mapping[str, str],
-    tool_files: Sequence[Path],
+    tool_changes: Sequence[ConfigChange],
 ) -> Iterator[ConfigChange]:
     """Yield the changes with which new shells set uv's `variables`, and check the node.
 
     A shell's startup file, such as ~/.bashrc, runs the script dpip.sh. That exports the variables
     and runs the *check script*, which starts the node if necessary (`shell_files.py`).
 
-    `tool_files` are the configuration files that send tools to the node.
+    `tool_changes` are those of the configuration files that send tools to the node.
     """
+    tool_files = [change.path for change in tool_changes if change.path]
     startup_files = shell_files.startup_files(scope, environ)
     if not (startup_files and tool_files):
         return
@@ -274,11 +276,15 @@ def shell_changes(
         scripts=[script, check_path],
         seconds=math.ceil(settings.timeouts.new_shell),
         last_shell=script.with_name(shell_files.LAST_SHELL_NAME),
+        port=settings.port,
+        owner=user_id(),
+        reload=shell_files.command_for(script),
     )
-    run_check = shell_files.check_line(check_path, has_variables=bool(variables))
+    tools = {change.tool for change in tool_changes if change.path}
+    run_check = shell_files.check_lines(check_path, tools)
     lines_by_path = {
         check_path: check.lines(),
-        script: [*shell_files.script_lines(variables), run_check],
+        script: [*shell_files.script_lines(variables), *run_check],
     }
     for path in startup_files:
         lines_by_path[path] = [shell_files.startup_line(path, script)]

@@ -9,9 +9,11 @@ runs it (docs/design.md#new-shells). There are four cases:
     dpip is gone, and had no rules         uv stops using the node, and a message says so
     dpip is gone, and may have had rules   the tools keep failing; a message says how to undo that
 
-*Rules* are what the node enforces, such as blocked packages and private names. Only the third case
-exits with 0, which makes the calling shell clear uv's variable. So a script that is missing or
-fails lets no tool bypass a rule.
+The script exits with 0 only if it has seen the user's own node. Otherwise the calling shell turns
+the tools' indexes off, because another account can listen on the node's port. With the argument
+`release-uv`, it exits with 0 only in the third case, and the shell then clears uv's variables.
+*Rules* are what the node enforces, such as blocked packages and private names. So a script that is
+missing or fails lets no tool bypass a rule.
 
 The script also tells a member of a team when they have to sign in again. pip and uv cannot tell
 them: they just go on with the stored rules and packages.
@@ -64,9 +66,38 @@ ask_to_sign_in() {
         "Once it has ended, pip and uv get no new blocks and no new private releases."
 }
 
-is_installed() { "$python" -P -m dpip --version > /dev/null 2>&1; }
+can_run() { "$python" -P -m dpip --version > /dev/null 2>&1; }
 
-# Succeeds if the node's process exists. Sets $pid, and $state (T means suspended).
+is_installed() {
+    # The shell may have opened in a clone, from which a relative PYTHONPATH would import code.
+    cd / || return 0
+    # Variables for another Python can break dpip's own, which would then seem to be uninstalled.
+    can_run || { unset PYTHONHOME PYTHONPATH; can_run; }
+}
+
+# Says why, and exits with the code on which the calling shell turns the tools' indexes off.
+turn_off() {
+    say "$1" "Package indexes are off in this shell, so that no other program answers for it." \
+        "Once the node runs, open a new shell, or run \`$reload\`."
+    exit 1
+}
+
+# Exits with 0, unless $record shows that the node has left the port that the tools know.
+accept_node() {
+    case $record in
+        '' | *":$port\""*) ask_to_sign_in; exit 0;;
+    esac
+    mute_if_second_run
+    turn_off "The node does not listen on port $port. Run \`dpip node restart\`, or \`dpip setup\`."
+}
+
+# Prints the IDs of the users who listen on the port. In these tables, the state 0A means that.
+listeners() {
+    cat /proc/net/tcp /proc/net/tcp6 2> /dev/null |
+        awk -v port="$(printf ':%04X$' "$port")" '$2 ~ port && $4 == "0A" { print $8 }' | sort -u
+}
+
+# Succeeds if the node's process exists. Sets $record, $pid, and $state (T means suspended).
 node_runs() {
     test -f "$node_record" && read -r record < "$node_record" || return 1
     pid=${record#*'"pid": '}; pid=${pid%%,*}
@@ -80,24 +111,25 @@ node_runs() {
     test "$state" != Z && test "${20}" = "$started"
 }
 
-# Tries to start the node. Fails only if dpip is not installed, and not if the start fails.
+# Tries to start the node, and sets $outcome.
 start_node() {
-    # The shell may have opened in a clone, from which a relative PYTHONPATH would import code.
-    cd / || return 0
-    # Variables for another Python can break dpip's own, which would then seem to be uninstalled.
-    is_installed || { unset PYTHONHOME PYTHONPATH; is_installed; } || return
-    "$python" -P -m dpip node start --for-shell --home "$dpip_home" 2>&1 > /dev/null
-    return 0
+    if ! is_installed; then
+        outcome=uninstalled
+    elif "$python" -P -m dpip node start --for-shell --home "$dpip_home" 2>&1 > /dev/null; then
+        outcome=started
+    else
+        outcome=failed
+    fi
 }
 
-# Runs start_node in the background. Prints its messages, and then "= installed", "= uninstalled"
-# or, after $seconds, "= late". A late start keeps running, so it must not inherit the terminal or a
-# pipe of the calling shell.
+# Runs start_node in the background. Prints its messages, and then "= " with its outcome or, after
+# $seconds, "= late". A late start keeps running, so it must not inherit the terminal or a pipe of
+# the calling shell.
 start_and_report() {
     sleep "$seconds" > /dev/null &
     timer=$!
     {
-        if start_node; then outcome=installed; else outcome=uninstalled; fi
+        start_node
         printf '\n= %s\n' "$outcome" && kill "$timer"
     } &
     wait "$timer" && printf '\n= late\n'
@@ -129,48 +161,59 @@ remove_proxy_key() {
         sed "s/$key//" "$uv_toml" > "$uv_toml.$$" && mv "$uv_toml.$$" "$uv_toml"
 }
 
-# Other users can neither start the node nor see its rules.
-test -O "$0" || exit 1
+if test "$1" = release-uv; then
+    # $_DPIP_OFF says that the shell has found no node. After a late start, Python may hang again.
+    test -n "$_DPIP_OFF" && test -O "$0" && has_no_rules &&
+        ! has_seen_note ' late' && ! is_installed
+    exit
+fi
+
+# Other users can neither start the node nor see its rules. Only Linux shows them who has the port.
+if ! test -O "$0"; then
+    test -r /proc/net/tcp && test "$(listeners)" != "$owner" || exit 0
+    turn_off "The node of this machine does not listen on port $port. Tell its administrator."
+fi
+
 state=
 if test -x "$python" && test -f "$module" && node_runs && test "$state" != T; then
-    ask_to_sign_in
-    exit 1
+    accept_node
 fi
 
 # A login bash has waited once already.
 has_seen_note ' late' && exit 1
 outcome=$({ exec < /dev/null 2> /dev/null; start_and_report; } | read_outcome)
-if test "$outcome" = late; then
-    say "The node is not ready yet. If pip or uv fail, run \`dpip doctor\`."
+if test "$outcome" = started; then
+    # In a home that several machines share, $node_record may be that of another machine.
+    node_runs || record=
+    accept_node
+elif test "$outcome" = late; then
     echo "$shell late" 2> /dev/null > "$last_shell"
-    exit 1
+    turn_off "The node is not ready yet. If that lasts, run \`dpip doctor\`."
 elif test "$outcome" != uninstalled; then
-    ask_to_sign_in
-    exit 1
+    mute_if_second_run
+    turn_off "The node has not started."
 fi
 
 mute_if_second_run
 if has_no_rules; then
     remove_proxy_key
     say "dpip was uninstalled, but pip is still set up to use its node. uv works without it."
-    result=0
 else
     say "dpip was uninstalled. pip and uv fail without its node, rather than bypass your rules."
-    result=1
 fi
 say "If you have only removed dpip's Python, install dpip again: $afterwards." \
     "To undo the set-up, install dpip again and run \`$undo\`." \
-    "Without the node, install it with \`UV_PROXY_INDEX= uv tool install --no-config .\`" \
-    "in its clone. Or undo the set-up by hand:" \
+    "Without the node, install it in its clone with" \
+    "\`UV_OFFLINE=0 UV_PROXY_INDEX= uv tool install --no-config .\`. Or undo the set-up by hand:" \
     "  in $files and your shell's startup files," \
     "  delete the lines that are marked as added by \`dpip setup\`," \
     "  and restore your own lines that are marked as replaced;" \
-    "  then delete $scripts, and run \`unset UV_PROXY_INDEX\`."
+    "  then delete $scripts, and log in again."
 node_runs && say "The node is still running. To stop it, run \`kill $pid\`."
-exit $result
+exit 1
 """
 """The script, above which `ShellCheck.lines` writes its variables. Its main part begins at
-`test -O`, after the functions.
+`release-uv`, after the functions.
 
 `$node_record` is a line of JSON with the ID and the start time of the node's process. The script
 compares it with /proc/PID/stat, where the start time is field 22, or `${20}` after the process's
@@ -206,6 +249,12 @@ class ShellCheck(NamedTuple):
     """Where the script records the ID and start time of the shell that has last shown its note."""
     seconds: int
     """How long a shell waits for the node to start."""
+    port: int
+    """The port that the tools' settings name."""
+    owner: int
+    """The ID of the user whose node it is."""
+    reload: str
+    """The command with which an open shell runs the check again."""
     has_uv_key: bool = False
     """Whether uv is set up in uv.toml alone, from which the script may remove that."""
 
@@ -230,6 +279,9 @@ class ShellCheck(NamedTuple):
             "scripts": " and ".join(map(str, [*self.scripts, self.last_shell])),
             "last_shell": self.last_shell,
             "seconds": self.seconds,
+            "port": self.port,
+            "owner": self.owner,
+            "reload": self.reload,
         }
         for name, text in self.variables.items():
             if _is_variable_name(name):

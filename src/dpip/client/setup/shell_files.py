@@ -25,7 +25,7 @@ from dpip.base.system.places import shell_startup_files, uv_configuration
 from dpip.tools.uv import PROXY_VARIABLE
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Collection, Mapping
     from pathlib import Path
 
 SCRIPT_NAME = "dpip.sh"
@@ -33,6 +33,14 @@ CHECK_NAME = "dpip-check.sh"
 """The check script, which is in the same folder as dpip.sh."""
 LAST_SHELL_NAME = "dpip-check.last"
 """The file in which the check records the last shell that got a message, so as not to repeat it."""
+_OFF = {
+    "pip": ("PIP_NO_INDEX", "1"),
+    "uv": ("UV_OFFLINE", "1"),
+    "poetry": ("POETRY_PYPI_MIRROR_URL", "dpip-node-is-missing://index/"),
+}
+"""By tool: the variable, and its value, with which the tool sends nothing to the node's port."""
+_OFF_MARK = "_DPIP_OFF"
+"""Tells a shell that dpip.sh has set those variables, and not the user."""
 
 
 def script_path(scope: str, environ: Mapping[str, str]) -> Path:
@@ -50,16 +58,33 @@ def script_lines(variables: Mapping[str, str]) -> list[str]:
     return [f"export {name}={shlex.quote(value)}" for name, value in variables.items()]
 
 
-def check_line(check: Path, *, has_variables: bool) -> str:
-    """Return the last line of dpip.sh, which runs the check script at the path `check`.
+def check_lines(check: Path, tools: Collection[str]) -> list[str]:
+    """Return the last lines of dpip.sh, which run the check script at the path `check`.
 
-    The check exits with 0 in one case only: dpip was uninstalled, and had no rules that uv must
-    obey. The line then clears UV_PROXY_INDEX, so that uv works without the node. `has_variables`
-    says whether dpip.sh sets that variable at all.
+    Unless the check sees the node, they turn off the indexes of the `tools` that were set up. If
+    dpip was uninstalled, and had no rules that uv must obey, they let uv work without the node.
     """
-    # sh and fish have no common way to unset a variable, but uv ignores an empty one.
-    clear_variable = f" && export {PROXY_VARIABLE}=" if has_variables else ""
-    return f"/bin/sh {shlex.quote(str(check))}{clear_variable} || true"
+    run_check = f"/bin/sh {shlex.quote(str(check))}"
+    switches = {_OFF_MARK: "1"} | dict(_OFF[tool] for tool in sorted(tools) if tool in _OFF)
+    names = " ".join(switches)
+    assignments = " ".join(f"{name}={value}" for name, value in switches.items())
+    was_off = f"/bin/sh -c 'test -n \"${_OFF_MARK}\"'"
+    lines = [
+        # A shell inherits these variables from its parent. sh removes them in the first line, and
+        # so never gets to `set` in the second, which is for fish.
+        f"{was_off} && command -v unset > /dev/null && unset {names} || true",
+        f"{was_off} && set --erase {names} || true",
+        f"{run_check} || export {assignments}",
+    ]
+    if "uv" in tools:
+        lines.append(f"{run_check} release-uv && export {PROXY_VARIABLE}= UV_OFFLINE=0 || true")
+    return lines
+
+
+def variables_to_unset(environ: Mapping[str, str]) -> list[str]:
+    """Return the variables of dpip.sh that would disturb tools once that script is gone."""
+    switches = [name for name, value in _OFF.values() if environ.get(name) == value]
+    return [PROXY_VARIABLE, *(switches if environ.get(_OFF_MARK) else ())]
 
 
 def startup_files(scope: str, environ: Mapping[str, str]) -> list[Path]:
