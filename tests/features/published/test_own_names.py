@@ -24,10 +24,12 @@ from tests.lib.waiting import until
 from tests.lib.wheels import wheel
 
 from dpip.features.mirror import mirror
-from dpip.features.published import ipfs_content, tree
+from dpip.features.published import ipfs_content, own_index, tree
 from dpip.features.published.own_index import renew
+from dpip.features.published.own_names import IndexBehind
 from dpip.ipfs import CID, MemoryBlockstore, car, ipns
 from dpip.settings import Settings
+from dpip.store.archives.content_store import opened
 
 pytestmark = pytest.mark.process
 
@@ -242,6 +244,31 @@ def test_a_block_leaves_the_index_when_the_node_starts(home: Path) -> None:
     with node(home) as publisher:
         publisher.run_tasks("blocks in a mirror's index")
     assert ask(home, "index", "list")[0]["root"] != head["root"]
+
+
+def test_a_restored_mirror_without_kubo_or_peers_publishes_only_after_a_sync(
+    home: Path, upstream: FixtureIndex, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    upstream.add("demo", wheel("demo", "1.1"))
+    old = sync(home)["published"]
+    run(home, "node", "backup", str(tmp_path / "backup.tar"))
+    upstream.add("demo", wheel("demo", "2.0"))
+    sync(home)
+    restore(home, tmp_path / "backup.tar")
+    run(home, "block", "demo==1.1", "--why", "malware")
+    with node(home) as publisher:
+        publisher.run_tasks("blocks in a mirror's index")
+    run(home, "index", "publish", "--key", "team", code=IndexBehind.exit_code)
+    assert "this mirror was restored" in capsys.readouterr().err
+    with opened(home) as archives:
+        expiry = time.time_ns() + ipns.DEFAULT_LIFETIME
+        [renewed] = own_index.renew(Settings(home=home), archives.store, expiry)
+    assert renewed.sequence == old["sequence"]
+    upstream.switches.status = 503
+    assert ask(home, "mirror", "sync", code=1)["published"]["sequence"] == old["sequence"]
+    upstream.switches.status = None
+    run(home, "mirror", "init", "--allow", "demo", "--publish", "team", "--latest", "9")
+    assert sync(home)["published"]["root"] != old["root"]
 
 
 def test_an_expired_record_is_newer_too_until_the_owner_says_otherwise(

@@ -45,6 +45,7 @@ from dpip.ipfs.errors import NotFound
 from dpip.store.archives.content_store import ipfs_errors, opened, splits_archives
 from dpip.store.archives.pin_names import PUBLISHED, UNLISTED
 from dpip.store.databases import Databases
+from dpip.store.state.restores import unsynced_mirror
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -111,6 +112,7 @@ def publish(
     kubo.fetch_own_records(settings, name)
     if not force:
         kubo.require_own_records(settings)
+        _require_sync_after_restore(settings, name)
 
     def check(root: CID) -> None:
         # At the last moment: a peer may bring that record while the projects are written.
@@ -156,6 +158,8 @@ def publish(
         pins.replace(PUBLISHED + name, head.root)
         pins.clear(PUBLISHED + name + UNFINISHED)
         records.put(key.name, head.record.raw, now)
+        if force:
+            unsynced_mirror(Home(settings.home)).unlink(missing_ok=True)
         if is_unlisted:
             pins.replace(PUBLISHED + name + UNLISTED, head.root)
         else:
@@ -163,6 +167,23 @@ def publish(
         refused = refusal(Recipient.WORLD, publication_restrictions(name, pins, exits.sharing))
     kubo.update_daemon(settings, f"the index {name} is published on this node")
     return Publication(head, publisher.changes_read, refused)
+
+
+def _is_restored_mirror(settings: Settings) -> bool:
+    """Return whether the home is a mirror that has not synced since it was restored."""
+    home = Home(settings.home)
+    return unsynced_mirror(home).exists() and home.mirror_config.exists()
+
+
+def _require_sync_after_restore(settings: Settings, name: str) -> None:
+    """Raise IndexBehind for a restored mirror, whose name may have an unknown, newer index."""
+    if _is_restored_mirror(settings):
+        refuse_if_behind(settings, name)
+        raise IndexBehind(
+            "nothing is published: this mirror was restored, and no sync has been complete since",
+            hint="repeat the blocks that the backup lacks, and run `dpip mirror sync`; to publish"
+            " the mirror as it is, run `dpip index publish --key NAME --force`",
+        )
 
 
 def end(settings: Settings, name: str) -> None:
@@ -294,7 +315,8 @@ def _renewed(
     if key.name.encode("k") in Home(settings.home).published_names():
         with _publisher(settings, blocks, key) as publisher:
             head = publisher.head()
-            if head is not None and head.record.value == kept.value:
+            # A new head has a new sequence, with which a backup's index would replace a newer one.
+            if head and head.record.value == kept.value and not _is_restored_mirror(settings):
                 # Also if it is not due: a renewal may have been killed before it stored its record.
                 return (publisher.renew(now, above=kept.sequence) or head).record
     # This home has no index under the key, or the name points elsewhere by now.

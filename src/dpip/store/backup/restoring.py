@@ -32,7 +32,7 @@ from dpip.store.archives.content_store import Limit, open_local_uploads, opened
 from dpip.store.backup.manifest import BackupDamaged, BackupFailed, files_in, open_backup, verify
 from dpip.store.checks.home_check import check_home
 from dpip.store.databases import Databases
-from dpip.store.state.restores import note_restore, unchecked_indexes
+from dpip.store.state.restores import note_restore, unchecked_indexes, unsynced_mirror
 from dpip.store.state.state import State, StateLost, require_postgres
 
 if TYPE_CHECKING:
@@ -90,6 +90,8 @@ def restore(source: Path, home: Path, progress: ShowProgress = lambda *_: None) 
             if staging.keys.exists():
                 staging.published_indexes.mkdir(exist_ok=True)
                 unchecked_indexes(staging).touch()
+                if staging.mirror_config.exists():
+                    unsynced_mirror(staging).touch()
             return restored
 
 

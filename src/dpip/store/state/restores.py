@@ -51,3 +51,8 @@ def unchecked_indexes(home: Home) -> Path:
 def is_waiting(state: State) -> bool:
     """Return whether a team's server issues no rules until its owner runs `dpip team resume`."""
     return bool(state.read(IS_WAITING))
+
+
+def unsynced_mirror(home: Home) -> Path:
+    """Return the file that a restored mirror has until a sync is complete."""
+    return home.published_indexes / "unsynced"
