@@ -36,6 +36,7 @@ files into requests, may use more.
     formats.requirements_txt    pip's requirements files
     formats.toml_document       values of TOML with their lines, and the metadata of scripts
     markers.environment         the Python and the platform to resolve for
+    markers.machine_names       the machine that a platform's name, triple or tag stands for
     search.facts                pages, files and dependencies, as the solver reads them
     stored                      resolving from pages and archives that the caller has stored
     locking                     from a solution to a lock file

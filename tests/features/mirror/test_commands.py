@@ -154,8 +154,9 @@ def test_a_running_node_applies_new_rules(tmp_path: Path) -> None:
         assert get(f"{served.simple}other/")["files"]
         rules.write_text('[mirror]\nallow = ["flask"]\nlatest = 1\nsdists = false\n')
         becomes("3.1")
-        with pytest.raises(HTTPError, match="404"):
+        with pytest.raises(HTTPError, match="404") as excluded:
             get(f"{served.simple}other/")
+        excluded.value.close()
         (tmp_path / "kept.txt").write_text("flask<3\n")
         rules.write_text('[mirror]\nrequirements = ["kept.txt"]\n')
         becomes("2.0")
@@ -246,8 +247,8 @@ def test_verify_finds_and_repairs_a_damaged_file(tmp_path: Path) -> None:
 def test_typos_are_reported(tmp_path: Path) -> None:
     home = ("--home", str(tmp_path))
     assert "'linx'" in dpip("mirror", "init", *home, "--platform", "linx").stderr
-    triple = dpip("mirror", "init", *home, "--platform", "aarch64-unknown-linux-gnu")
-    assert "a tag pattern such as" in triple.stderr
+    processor = dpip("mirror", "init", *home, "--platform", "aarch64")
+    assert "did you mean aarch64-unknown-linux-gnu" in processor.stderr
     pattern = dpip("mirror", "init", *home, "--with-dependencies", "--platform", "*linux*_aarch64")
     assert "cannot resolve for the pattern" in pattern.stderr
     assert "every project" in dpip("mirror", "init", *home).stderr

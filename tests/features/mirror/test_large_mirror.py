@@ -31,7 +31,7 @@ def test_the_list_is_compared_outside_the_event_loop(tmp_path: Path) -> None:
         yield from due.compare(*arguments, **options)
 
     with Databases(tmp_path) as databases, patch.object(plan, "compare", compare):
-        asyncio.run(plan.queue_changes(databases.catalog, projects(), now=1.0, recheck=0))
+        asyncio.run(plan.queue_changes(databases.catalog, projects(), bool, now=1.0, recheck=0))
         assert SyncQueue(databases.catalog).counts()["due"] == 2500
 
 

@@ -5,7 +5,8 @@
    `sync/queue.py` remembers it.
 3. `sync/sync.py` stores each due page as the rules filter it, and then its files. It runs in the
    node, which `sync_node.py` starts if necessary.
-4. Around that, `syncing.py` resolves the dependencies and publishes the result, in the command.
+4. Around that, `syncing.py` resolves the dependencies, looks for `gaps.py` and publishes the
+   result, in the command.
 
 `layer.py` and `operations.py` are its parts in a running node.
 """

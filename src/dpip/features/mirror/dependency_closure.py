@@ -25,7 +25,7 @@ from dpip.base.errors import DpipError
 from dpip.base.files.cache_directory import FILE_NAME
 from dpip.base.http.pauses import Patience
 from dpip.cache.upstream_index import upstream_of
-from dpip.features.mirror.rules.filters import PLATFORM_FAMILIES
+from dpip.features.mirror.rules.platforms import PLATFORM_FAMILIES, machine_of
 from dpip.home import Home
 from dpip.projects.reader import to_request
 from dpip.projects.sources import TreeReader
@@ -241,6 +241,6 @@ def _targets(
 
 
 def _target(python: str | None, platform: str | None) -> Target:
-    if platform is None or platform in PLATFORM_FAMILIES:
+    if platform is None or platform in PLATFORM_FAMILIES or machine_of(platform):
         return target(python, platform)
     return target(python, None, [platform])

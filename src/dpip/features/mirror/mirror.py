@@ -17,6 +17,7 @@ from dpip.base.files.text import read_text
 from dpip.features.mirror import input_copies
 from dpip.features.mirror.required import MirrorInputs, read_inputs
 from dpip.features.mirror.rules.config import is_pattern, parse_config, requirements_files
+from dpip.features.mirror.rules.platforms import machine_of
 from dpip.features.mirror.rules.scope import (
     MirrorScope,
     decode_closure,
@@ -25,7 +26,6 @@ from dpip.features.mirror.rules.scope import (
 from dpip.features.mirror.sync.queue import SyncQueue, coverage
 from dpip.features.published.own_index import head_status
 from dpip.home import Home, prepare
-from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
@@ -142,6 +142,10 @@ def scope_of(configured: ConfiguredMirror, catalog: Catalog) -> MirrorScope:
 def fingerprint_of(configured: ConfiguredMirror, closure: Closure) -> str:
     """Return a value that changes with what a mirror selects."""
     table = {key: value for key, value in configured.table.items() if key != "publish"}
+    filters = configured.selection.filters
+    # The pages that an earlier meaning of these rules has filtered must be fetched again.
+    if any(map(machine_of, filters.platforms or ())) or (closure and filters.latest):
+        table["meaning"] = 2
     return fingerprint(table, list(configured.inputs.texts.values()), closure)
 
 
@@ -197,14 +201,12 @@ def unknown_projects(home: Path) -> list[str]:
     names = [name for name in sorted(selection.allow) if not MirrorScope(selection).excludes(name)]
     with Databases(home) as databases:
         catalog = databases.catalog
-        queued, routes = {each.name for each in SyncQueue(catalog).all()}, databases.routes()
+        queued = {project.name for project in SyncQueue(catalog).all()}
 
         def is_unknown(name: str) -> bool:
             if is_pattern(name):
                 return not any(fnmatchcase(each, name) for each in queued)
-            if (page := catalog.page_record(name)) is not None:
-                return page.absent
-            # Beside a pattern, names are looked up in the list of projects, and not requested.
-            return name not in queued and routes.source_of(name) == DEFAULT_SOURCE
+            page = catalog.page_record(name)
+            return page is not None and page.absent
 
         return list(filter(is_unknown, names))

@@ -17,7 +17,8 @@ from dpip.base.errors import AlreadyRunning, DpipError, HomeNotWritable, NotRunn
 from dpip.features.mirror import input_copies, leaving
 from dpip.features.mirror.answers import SYNC, WITHHELD_FILES
 from dpip.features.mirror.catching_up import CatchingUp
-from dpip.features.mirror.dependency_closure import find_closure
+from dpip.features.mirror.dependency_closure import FoundClosure, find_closure
+from dpip.features.mirror.gaps import gaps
 from dpip.features.mirror.mirror import (
     CLOSURE,
     LAST_SYNC,
@@ -27,7 +28,7 @@ from dpip.features.mirror.mirror import (
     scope_of,
     status,
 )
-from dpip.features.mirror.rules.filters import PLATFORM_FAMILIES
+from dpip.features.mirror.rules.platforms import PLATFORM_FAMILIES
 from dpip.features.mirror.rules.scope import (
     encode_closure,
 )
@@ -37,6 +38,7 @@ from dpip.features.published.own_index import publish_mirror
 from dpip.features.published.own_names import IndexBehind
 from dpip.home import Home, prepare
 from dpip.store.databases import Databases
+from dpip.store.state.restores import unsynced_mirror
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -104,31 +106,35 @@ def sync(
     configured = read(settings.home)
     input_copies.save(Home(settings.home), configured.inputs.texts)
     catching_up, is_resolved = CatchingUp(settings, configured.selection.publish), True
-    if catching_up.is_behind:
+    restore_mark = unsynced_mirror(Home(settings.home))
+    if catching_up.is_behind or restore_mark.exists():
         limits = replace(limits, recheck=0)
     with Databases(settings.home) as databases:
         scope = scope_of(configured, databases.catalog)
         regained = leaving.keep_all(databases.catalog, scope, catching_up.added, time.time())
         try:
-            problems, notes = _store_closure(
-                settings, node, configured, databases.catalog, regained
-            )
+            found = _store_closure(settings, node, configured, databases.catalog, regained)
         except DpipError as error:
-            problems, notes, is_resolved = [f"dependencies: {error.message}"], [], False
+            found, is_resolved = FoundClosure({}, [f"dependencies: {error.message}"], {}), False
         done = _sync_in_node(node, limits, progress)
-        sys.stderr.writelines(f"note: {note}\n" for note in notes)
+        if found.elsewhere:
+            note = _about_other_platforms(found.elsewhere, configured.selection.filters.platforms)
+            sys.stderr.write(f"note: {note}\n")
         # With `recheck`, a restored mirror may not have asked about any project.
         has_asked_all = is_resolved and not (done.problems or limits.recheck)
-        problems += _without_usable_release(node, configured.selection, databases.catalog)
-        done.problems += problems
+        done.problems += found.problems
+        done.problems += _without_usable_release(node, configured.selection, databases.catalog)
+        done.problems += gaps(configured.selection, found.closure, databases)
         last_sync = [scope_of(configured, databases.catalog).fingerprint, done.problems]
         databases.catalog.set_mark(LAST_SYNC, json.dumps(last_sync)).result()
         covered = status(configured, databases.catalog)
+    # A project without a solution holds up no other.
+    is_up_to_date = has_asked_all and replace(covered, problems=[]).complete
+    if is_up_to_date:
+        restore_mark.unlink(missing_ok=True)
     # Read again: `dpip index remove` may have ended the index during the sync.
     if key := read(settings.home).selection.publish:
         try:
-            # A project without a solution holds up no other.
-            is_up_to_date = has_asked_all and replace(covered, problems=[]).complete
             check = partial(catching_up.check, key, scope, is_up_to_date=is_up_to_date)
             # The node may be taking a blocked release out of the index.
             patient = settings.timeouts._replace(publishing_lock=PUBLISHING_WAIT)
@@ -171,15 +177,15 @@ def _store_closure(
     configured: ConfiguredMirror,
     catalog: Catalog,
     regained: Closure,
-) -> tuple[list[str], list[str]]:
-    """Resolve and store the dependencies of a mirror's projects; return error messages and notes.
+) -> FoundClosure:
+    """Resolve and store the dependencies of a mirror's projects; return what the resolver found.
 
     If resolving fails, even for one project, the last resolved dependencies stay. Raises DpipError
     if it fails for all.
     """
     if not configured.selection.with_dependencies:
-        return [], []
-    closure, problems, elsewhere = find_closure(
+        return FoundClosure({}, [], {})
+    found = find_closure(
         settings,
         configured.selection,
         configured.inputs.installs,
@@ -187,15 +193,14 @@ def _store_closure(
     )
     before, rules = scope_of(configured, catalog).closure, fingerprint_of(configured, {})
     before = {**before, **{name: x.union(before.get(name, ())) for name, x in regained.items()}}
-    keep = math.inf if problems else configured.selection.keep
-    is_by_owner = not problems and catalog.get_mark(CLOSURE_RULES) != rules
+    keep = math.inf if found.problems else configured.selection.keep
+    is_by_owner = not found.problems and catalog.get_mark(CLOSURE_RULES) != rules
     closure = leaving.with_leavers(
-        catalog, before, closure, time.time(), keep, is_by_owner=is_by_owner
+        catalog, before, found.closure, time.time(), keep, is_by_owner=is_by_owner
     )
     catalog.set_mark(CLOSURE, encode_closure(closure))
     catalog.set_mark(CLOSURE_RULES, rules).result()
-    platforms = configured.selection.filters.platforms
-    return problems, [_about_other_platforms(elsewhere, platforms)] if elsewhere else []
+    return found
 
 
 def _about_other_platforms(elsewhere: Mapping[str, str], platforms: Sequence[str] | None) -> str:

@@ -41,9 +41,46 @@ def test_names(names: MirrorScope, name: str, reason: str | None) -> None:
 
 
 def test_exact_names_need_no_project_list() -> None:
-    assert scope(allow=["a", "b"]).exact == frozenset({"a", "b"})
-    assert scope(allow=["a*"]).exact is None
-    assert scope().exact is None
+    assert not scope(allow=["a", "b"]).needs_list
+    assert scope(allow=["a*", "b"]).needs_list
+    assert scope(allow=["a*", "b"]).names == {"b"}
+    assert scope().needs_list
+
+
+TAGS = {
+    "old": "manylinux_2_17_x86_64.manylinux2014_x86_64",
+    "legacy": "manylinux1_x86_64",
+    "new": "manylinux_2_34_x86_64",
+    "plain": "linux_x86_64",
+    "musl": "musllinux_1_1_x86_64",
+    "arm": "manylinux2014_aarch64",
+    "mac": "macosx_11_0_arm64",
+    "universal": "macosx_10_9_universal2",
+    "windows": "win_amd64",
+    "ios": "ios_13_0_arm64_iphoneos",
+}
+
+
+@pytest.mark.parametrize(
+    ("platform", "expected"),
+    [
+        ("manylinux_2_28_x86_64", "old legacy plain"),
+        ("manylinux2014_x86_64", "old legacy plain"),
+        ("linux_x86_64", "old legacy new plain"),
+        ("aarch64-unknown-linux-gnu", "arm"),
+        ("musllinux_1_2_x86_64", "plain musl"),
+        ("macosx_14_0_arm64", "mac universal"),
+        ("macosx_14_0_x86_64", "universal"),
+        ("win_amd64", "windows"),
+        ("linux", "old legacy new plain musl arm"),
+        ("manylinux*_x86_64", "old legacy new"),
+        ("ios_13_0_arm64_iphoneos", "ios"),
+    ],
+)
+def test_a_platform_gets_the_wheels_that_install_there(platform: str, expected: str) -> None:
+    names = {f"thing-1-py3-none-{tag}.whl": name for name, tag in TAGS.items()}
+    filters = scope(platforms=[platform]).config.filters
+    assert [names[filename] for filename in kept(filters, project(*names))] == expected.split()
 
 
 def test_latest_only_counts_releases_left_by_other_rules() -> None:

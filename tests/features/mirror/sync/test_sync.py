@@ -21,7 +21,7 @@ from dpip.features.mirror.sync.plan import apply_changed_rules
 from dpip.features.mirror.sync.queue import coverage
 from dpip.features.mirror.sync.sync import Sync
 from dpip.simple.model import Project
-from dpip.simple.repository import ProjectNotFound, UpstreamInvalid, UpstreamUnavailable
+from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.records import PageRecord
 
@@ -248,9 +248,11 @@ def test_empty_project_list_deletes_nothing(follower: Follower) -> None:
     follower.release("a", "1.0", 1)
     follower.sync()
     follower.mirror.index.pages.clear()
-    with pytest.raises(UpstreamInvalid):
-        follower.sync()
+    for _ in range(5):
+        assert follower.sync().failed == 1
+        follower.mirror.clock.time += 100
     assert follower.listed("a")
+    assert not coverage(follower.mirror.catalog).complete
 
 
 def test_the_only_allowed_project_can_be_denied(follower: Follower) -> None:
@@ -335,7 +337,7 @@ def test_closure_adds_projects_and_keeps_their_files(follower: Follower) -> None
     follower.release("root", "1.0", 1)
     chosen = {"dep": frozenset({"dep-1.0-py3-none-any.whl"})}
     follower.sync({"allow": ["root"], "latest": 1}, closure=chosen)
-    assert follower.listed("dep") == ["dep-1.0-py3-none-any.whl", "dep-3.0-py3-none-any.whl"]
+    assert follower.listed("dep") == ["dep-1.0-py3-none-any.whl"]
     assert follower.listed("root")
 
 

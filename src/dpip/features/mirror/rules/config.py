@@ -27,7 +27,9 @@ from packaging.specifiers import InvalidSpecifier, SpecifierSet
 from dpip.base.errors import UsageError
 from dpip.base.packages.python_versions import NamedPython
 from dpip.base.units import parse_duration, parse_size
-from dpip.features.mirror.rules.filters import PLATFORM_FAMILIES, Filters
+from dpip.features.mirror.rules.filters import Filters
+from dpip.features.mirror.rules.platforms import machine_of
+from dpip.resolver.markers.machine_names import UnknownPlatform
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
@@ -77,6 +79,20 @@ class MirrorConfig:
         """The patterns in `allow`, if dependencies are wanted. Only names are resolved."""
         return sorted(filter(is_pattern, self.allow)) if self.with_dependencies else []
 
+    @property
+    def needs_files(self) -> list[str]:
+        """The named projects that a mirror is incomplete without, whatever its platforms are.
+
+        A lock file, or a requirement with a marker, may name a project for another platform.
+        """
+        required = self.filters.required
+        return sorted(
+            name
+            for name in self.allow
+            if not is_pattern(name)
+            and (name not in required or any(map(_is_for_all_platforms, required[name])))
+        )
+
     def allows(self, name: str) -> bool:
         """Return whether a project is on the list, or there is no list."""
         return not self.allow or _matches(name, self.allow)
@@ -84,6 +100,10 @@ class MirrorConfig:
     def denies(self, name: str) -> bool:
         """Return whether a project is excluded whatever the other rules say."""
         return _matches(name, self.deny)
+
+
+def _is_for_all_platforms(required: Required) -> bool:
+    return bool(required.root) and ";" not in required.root
 
 
 def _matches(name: str, patterns: frozenset[str]) -> bool:
@@ -149,13 +169,11 @@ def is_pattern(name: str) -> bool:
 
 def _platform(name: str) -> str:
     """Return a platform name. Raises UsageError for a word that can match no platform tag."""
-    is_unknown_word = name.isalpha() and name not in {*PLATFORM_FAMILIES, "any"}
-    # Other commands take a triple such as aarch64-unknown-linux-gnu, but no tag has a hyphen.
-    if is_unknown_word or ("-" in name and "[" not in name):
-        raise UsageError(
-            f"mirror: unknown name in platforms: {name!r}",
-            hint="use linux, macos, windows, or a tag pattern such as manylinux*_x86_64",
-        )
+    try:
+        machine_of(name)
+    except UnknownPlatform as error:
+        hint = f"{error.hint} (a tag pattern such as manylinux*_x86_64 works too)"
+        raise UsageError(f"mirror: unknown name in platforms: {name!r}", hint=hint) from None
     return name
 
 

@@ -8,7 +8,6 @@ to the stored pages. `scope.py` decides which projects are mirrored at all.
 
 from __future__ import annotations
 
-import fnmatch
 import re
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -20,6 +19,7 @@ from packaging.tags import Tag
 
 from dpip.base.packages.python_versions import NamedPython
 from dpip.base.packages.requires_python import RequiresPython
+from dpip.features.mirror.rules.platforms import takes_platform_tag
 from dpip.simple.filenames import release_of
 from dpip.simple.names import wheel_name
 
@@ -32,9 +32,6 @@ if TYPE_CHECKING:
 
 Excluded = dict[str, str]
 """File name to the reason why it is excluded."""
-
-PLATFORM_FAMILIES = {"linux": "*linux*", "macos": "macosx*", "windows": "win*"}
-"""Names that stand for all the platform tags of a system."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +83,7 @@ class Filters:
     max_size: int | None = None
     """In bytes. Files of unknown size are kept."""
     platforms: Sequence[str] | None = None
-    """Shell patterns for the platform tags of wheels, or `PLATFORM_FAMILIES`."""
+    """Machines, systems and patterns of platform tags: see `platforms.py`."""
     pythons: Sequence[str] | None = None
     """Versions of CPython, such as "3.12"."""
     latest: int | None = None
@@ -156,8 +153,7 @@ def _is_for_platform(parsed: _ParsedFile, wanted: Iterable[str]) -> bool:
     platforms = {tag.platform for tag in parsed.tags}
     if not platforms or "any" in platforms:
         return True
-    patterns = [PLATFORM_FAMILIES.get(name, name) for name in wanted]
-    return any(fnmatch.fnmatchcase(one, pattern) for one in platforms for pattern in patterns)
+    return any(takes_platform_tag(name, tag) for name in wanted for tag in platforms)
 
 
 def _is_for_python(parsed: _ParsedFile, python: str) -> bool:

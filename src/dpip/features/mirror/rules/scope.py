@@ -6,6 +6,7 @@ import hashlib
 import json
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import filterfalse
 from typing import TYPE_CHECKING
 
 from dpip.features.mirror.rules.config import is_pattern
@@ -17,6 +18,7 @@ if TYPE_CHECKING:
     from dpip.simple.model import Project
 
 UNRESOLVED = "its dependencies are not mirrored"
+_NOT_NEEDED = "no mirrored release needs it"
 Closure = Mapping[str, frozenset[str]]
 """Normalized project name to the files that the resolver chose for any Python and platform."""
 
@@ -43,12 +45,14 @@ class MirrorScope:
         return "not on the list"
 
     @property
-    def exact(self) -> frozenset[str] | None:
-        """All allowed names if there are no patterns, which makes the project list unnecessary."""
-        allow = self.config.allow
-        if not allow or any(map(is_pattern, allow)):
-            return None
-        return allow | self.closure.keys()
+    def names(self) -> frozenset[str]:
+        """The projects that the rules, their files or the resolver name."""
+        return frozenset(filterfalse(is_pattern, self.config.allow)).union(self.closure)
+
+    @property
+    def needs_list(self) -> bool:
+        """Whether the rules also select projects that only upstream's list can name."""
+        return not self.config.allow or any(map(is_pattern, self.config.allow))
 
     def filter_page(
         self, project: Project, staying: Iterable[str] = ()
@@ -63,25 +67,29 @@ class MirrorScope:
         return replace(project, files=kept), left_out
 
     def _unresolved(self, project: Project) -> Excluded:
-        """Return the releases of a named project that are newer than all with their dependencies.
+        """Return the releases that would be listed without their dependencies.
 
-        Installers would choose them, and fail. They may have come since the resolver ran, or have
-        no solution.
+        With `latest`, these are all that the resolver has not chosen. Without it, the mirror keeps
+        the older releases of all projects, which need each other. But a named project has no newer
+        release than the resolver's, because installers would choose it, and fail.
         """
-        required = self.config.filters.required.get(project.name, ())
-        is_locked = any(not each.root for each in required)
-        if is_locked or project.name not in self.config.allow:
+        name, filters = project.name, self.config.filters
+        is_locked = any(not required.root for required in filters.required.get(name, ()))
+        chosen = map(release_of, self.closure.get(name, ()))
+        resolved = {release[1] for release in chosen if release}
+        is_named = name in self.config.allow
+        is_by_pattern = not is_named and self.config.allows(name)
+        if is_locked or is_by_pattern or not resolved:
             return {}
-        resolved = [x[1] for name in self.closure.get(project.name, ()) if (x := release_of(name))]
-        newest = max(resolved, default=None)
-        return {
-            file.filename: UNRESOLVED
-            for file in project.files
-            if newest
-            and (x := release_of(file.filename))
-            and x[1] > newest
-            and not x[1].is_prerelease
-        }
+        newest = max(resolved)
+        excluded: Excluded = {}
+        for file in project.files:
+            if (release := release_of(file.filename)) is None or release[1] in resolved:
+                continue
+            is_newer = release[1] > newest and not release[1].is_prerelease
+            if filters.latest is not None or (is_named and is_newer):
+                excluded[file.filename] = UNRESOLVED if is_named else _NOT_NEEDED
+        return excluded
 
 
 def fingerprint(table: Mapping[str, object], texts: Sequence[str], closure: Closure) -> str:

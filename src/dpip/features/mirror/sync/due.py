@@ -78,8 +78,8 @@ def compare(
     """Yield the projects that upstream's project list makes due; both inputs are sorted.
 
     If the list has no serials, projects last checked at `recheck_before` or earlier are due. A
-    project that left the list is due once, to find out why from its own page. Memory use is
-    constant.
+    project that is not on the list is due each time, because only its page can say what has
+    happened to it. Memory use is constant.
     """
     # Of several spellings of one name, the first counts.
     ours, theirs = iter(known), (next(same) for _, same in groupby(listed, attrgetter("key")))
@@ -90,7 +90,8 @@ def compare(
             yield SyncItem(entry.key, entry.last_serial)
             entry = next(theirs, None)
         elif have is not None and (entry is None or have.name < entry.key):
-            if have.listed:
+            # One that is due already keeps the count of its failures.
+            if have.listed or have.due_at is None:
                 yield SyncItem(have.name, have.serial, listed=False)
             have = next(ours, None)
         elif have is not None and entry is not None:

@@ -4,8 +4,10 @@ Those of upstream show in the serials of its project list. A mirror of projects 
 needs no list. It asks for each page whether it has changed, as does a mirror of an index whose list
 has no serials.
 
-The list is only a hint. A serial that several projects share, as on Pulp, counts as none, and so
-does that of a single project. Each page is also asked for now and then, whatever its serial says.
+The list expands patterns, and is otherwise only a hint: a project that is named or mirrored is
+asked for even if the list lacks it. A serial that several projects share, as on Pulp, counts as
+none, and so does that of a single project. Each page is also asked for now and then, whatever its
+serial says.
 """
 
 from __future__ import annotations
@@ -20,17 +22,16 @@ from typing import TYPE_CHECKING
 from dpip.cache.pages.storing import store_page
 from dpip.features.mirror import leaving
 from dpip.features.mirror.mirrored_pages import expire_pages_of_other_rules, stored_projects
-from dpip.features.mirror.sync.due import compare
+from dpip.features.mirror.sync.due import SyncItem, compare
 from dpip.features.mirror.sync.queue import CHUNK, SERIAL, SyncQueue
 from dpip.simple.client import Fetched
 from dpip.simple.model import ProjectEntry
 from dpip.simple.page import Validators
-from dpip.simple.repository import UpstreamInvalid
 from dpip.store.catalog.records import PageRecord
 from dpip.store.catalog.tombstones import Reason
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Iterator
+    from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 
     from dpip.cache.protocols import PageFetcher
     from dpip.features.mirror.rules.scope import MirrorScope
@@ -88,31 +89,36 @@ async def _filter_again(catalog: Catalog, scope: MirrorScope, name: str, now: fl
         await store_page(catalog, name, fetched, now=now)
 
 
-async def mirrored_projects(
-    upstream: PageFetcher, scope: MirrorScope, is_own: Callable[[str], bool]
+async def selectable_projects(
+    upstream: PageFetcher, scope: MirrorScope
 ) -> AsyncIterator[ProjectEntry]:
-    """Yield the mirrored part of the project list, or the configured names without it."""
-    if scope.exact is not None:
-        for name in scope.exact:
-            if is_own(name) and scope.excludes(name) is None:
-                yield ProjectEntry(name)
-        return
-    async for entry in upstream.projects():
-        if is_own(entry.key) and scope.excludes(entry.key) is None:
+    """Yield upstream's project list, or the named projects if the rules select no others."""
+    if scope.needs_list:
+        async for entry in upstream.projects():
             yield entry
+    else:
+        for name in scope.names:
+            yield ProjectEntry(name)
+
+
+async def queue_new_names(catalog: Catalog, names: Iterable[str], now: float) -> None:
+    """Make those of some projects due that the mirror does not follow yet."""
+    queue = SyncQueue(catalog)
+    new = await asyncio.to_thread(lambda: [SyncItem(name) for name in names if not queue.has(name)])
+    await asyncio.wrap_future(queue.add(new, now))
 
 
 async def queue_changes(
     catalog: Catalog,
     projects: AsyncIterator[ProjectEntry],
+    is_mirrored: Callable[[str], bool],
     *,
     now: float,
     recheck: float,
-    is_from_upstream: bool = True,
-) -> None:
-    """Make the projects due that a list shows to have changed. For `recheck` see `SyncLimits`.
+) -> bool:
+    """Make the projects due that a list shows to have changed; return whether it has any entry.
 
-    A list that `is_from_upstream` and has no project is taken for a fault of that index.
+    For `recheck` see `SyncLimits`.
     """
     queue = SyncQueue(catalog)
     loop = asyncio.get_running_loop()
@@ -121,16 +127,16 @@ async def queue_changes(
     thread = ThreadPoolExecutor(1, "project-list")
     listed = await loop.run_in_executor(thread, _ListedProjects)
     try:
-        entries = []
+        entries, has_entries = [], False
         async for entry in projects:
-            entries.append(entry)
+            has_entries = True
+            if is_mirrored(entry.key):
+                entries.append(entry)
             if len(entries) == CHUNK:
                 await loop.run_in_executor(thread, listed.add, entries)
                 entries = []
         await loop.run_in_executor(thread, listed.add, entries)
-        count, newest = await loop.run_in_executor(thread, listed.count_and_newest_serial)
-        if is_from_upstream and not count and next(queue.all(), None):
-            raise UpstreamInvalid("upstream's project list has no project of this mirror")
+        newest = await loop.run_in_executor(thread, listed.newest_serial)
 
         due = compare(queue.all(), listed.in_order(), recheck_before=now - recheck, now=now)
         while batch := await loop.run_in_executor(thread, lambda: list(islice(due, CHUNK))):
@@ -140,6 +146,7 @@ async def queue_changes(
         thread.shutdown(wait=False)
     if newest is not None:
         await asyncio.wrap_future(catalog.set_mark(SERIAL, str(newest)))
+    return has_entries
 
 
 class _ListedProjects:
@@ -154,9 +161,9 @@ class _ListedProjects:
         rows = [(entry.key, entry.last_serial) for entry in entries]
         self._database.executemany("REPLACE INTO listed VALUES (?,?)", rows)
 
-    def count_and_newest_serial(self) -> tuple[int, int | None]:
-        [(count, newest)] = self._database.execute("SELECT count(*), max(serial) FROM listed")
-        return count, newest
+    def newest_serial(self) -> int | None:
+        newest: int | None = self._database.execute("SELECT max(serial) FROM listed").fetchone()[0]
+        return newest
 
     def in_order(self) -> Iterator[ProjectEntry]:
         self._database.execute(_FORGET_USELESS_SERIALS)

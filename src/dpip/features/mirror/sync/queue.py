@@ -39,6 +39,10 @@ class SyncQueue:
             yield from rows
             last = rows[-1].name
 
+    def has(self, name: str) -> bool:
+        """Return whether a project is mirrored."""
+        return bool(self._read("WHERE name=?", name))
+
     def due(self, now: float, limit: int) -> list[FollowedProject]:
         """Return projects that are due, oldest first."""
         return self._read("WHERE due_at<=? ORDER BY due_at LIMIT ?", now, limit)

@@ -35,8 +35,9 @@ from dpip.features.mirror.sync.due import PageSummary, is_absence_confirmed, jud
 from dpip.features.mirror.sync.plan import (
     apply_changed_rules,
     apply_changed_upstream,
-    mirrored_projects,
     queue_changes,
+    queue_new_names,
+    selectable_projects,
 )
 from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.simple.client import patiently
@@ -136,6 +137,7 @@ class Sync:
         self._limits = limits or SyncLimits()
         # For all projects together: one alone may have thousands of files.
         self._files = asyncio.Semaphore(self._limits.workers)
+        self._is_list_empty = False
         self.round = SyncRound()
         self.notes: list[str] = []
         """Messages for the user that nobody has taken yet."""
@@ -157,15 +159,19 @@ class Sync:
         await apply_changed_rules(self._catalog, self._scope, self._now())
         if self._origin is not None:
             await apply_changed_upstream(self._catalog, self._origin.root, self._now())
-        projects = mirrored_projects(self._unfiltered, self._scope, self._is_own)
-        await queue_changes(
+        named = filter(self._is_mirrored, self._scope.names)
+        await queue_new_names(self._catalog, named, self._now())
+        self._is_list_empty = not await queue_changes(
             self._catalog,
-            projects,
+            selectable_projects(self._unfiltered, self._scope),
+            self._is_mirrored,
             now=self._now(),
             recheck=self._limits.recheck,
-            is_from_upstream=self._scope.exact is None,
         )
         self.round.planned = (await asyncio.to_thread(self._queue.counts))["due"]
+
+    def _is_mirrored(self, name: str) -> bool:
+        return self._is_own(name) and self._scope.excludes(name) is None
 
     # Working
 
@@ -202,7 +208,7 @@ class Sync:
 
     async def _project(self, one: FollowedProject) -> None:
         """Update one project, and record in the queue whether that has worked."""
-        if not self._is_own(one.name) or self._scope.excludes(one.name):
+        if not self._is_mirrored(one.name):
             # It has got another source or has been excluded since it was queued.
             await asyncio.wrap_future(self._queue.remove(one.name))
             return
@@ -241,18 +247,7 @@ class Sync:
                 partial(self._upstream.fetch, one.name, known), self._patience
             )
         except ProjectNotFound:
-            # Upstream caches its list and its pages apart, so they can contradict each other for a
-            # while. One 404 must not delete a project from the mirror.
-            # Without a serial, the name may come from the rules alone, and be a typo.
-            known_to_exist = record is not None or one.serial is not None
-            if not is_absence_confirmed(
-                listed=one.listed, existed=known_to_exist, failures=one.failures
-            ):
-                return "upstream lists the project, but its page is missing"
-            await self._note_change(one.name, ())
-            absent = PageRecord(one.name, self._now(), absent=True)
-            await asyncio.wrap_future(self._catalog.put_absence(absent))
-            return ""
+            return await self._missing_page(one, is_stored=record is not None)
         page, now = fetched.project, self._now()
         if page is None:
             if before is None or record is None:
@@ -274,6 +269,27 @@ class Sync:
                 )
             await store_page(self._catalog, one.name, fetched, now=now)
         return judgement.problem
+
+    async def _missing_page(self, project: FollowedProject, *, is_stored: bool) -> str:
+        """Remove a project that upstream does not have; return why it must be asked for again."""
+        if is_stored and self._is_list_empty:
+            # An index that has lost its data must not empty its mirror.
+            return "its page is missing, and upstream lists no project at all"
+        # Upstream caches its list and its pages apart, so they can contradict each other for a
+        # while. One 404 must not delete a project from the mirror.
+        # Without a serial, the name may come from the rules alone, and be a typo.
+        existed = is_stored or project.serial is not None
+        if not is_absence_confirmed(
+            listed=project.listed, existed=existed, failures=project.failures
+        ):
+            return "upstream lists the project, but its page is missing"
+        await self._note_change(project.name, ())
+        absent = PageRecord(project.name, self._now(), absent=True)
+        await asyncio.wrap_future(self._catalog.put_absence(absent))
+        if not project.listed:
+            # If the list or the rules name it, the next sync follows it again.
+            await asyncio.wrap_future(self._queue.remove(project.name))
+        return ""
 
     async def _note_change(self, name: str, files: Sequence[File]) -> None:
         def describe() -> str:
