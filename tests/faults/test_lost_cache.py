@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 from tests.faults.disks import lose_cache
-from tests.features.guard.records import ask, command, path_of
+from tests.features.guard.records import ask, backdate_pages, command, path_of
 from tests.features.peers.processes import filenames, page
 from tests.features.prefetch.archives_by_url import LINKED, MODEL, Forge, installed
 from tests.features.prefetch.prefetching import prefetch, requirements
@@ -167,6 +167,9 @@ def test_a_release_without_an_upload_time_stays_in_cooldown(
 ) -> None:
     index.switches.upload_times = False
     old = [OLD.filename, GONE.filename]
+    with node(home) as running:
+        assert filenames(running.url, "demo") == old
+    backdate_pages(home, 8)
     with node(home, DPIP_COOLDOWN="7d") as running:
         download(running)
         index.add("demo", wheel("demo", "3.0"))

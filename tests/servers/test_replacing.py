@@ -194,15 +194,15 @@ def test_packages_that_needed_credentials_stay_for_readers(
 
 
 @pytest.mark.full
-def test_an_outage_does_not_start_the_cooldown_of_old_releases(team: PostgresTeam) -> None:
+def test_a_page_from_the_bucket_is_no_way_around_the_cooldown(team: PostgresTeam) -> None:
     team.index.switches.upload_times = False
-    team.run("old", "config", "set", "cooldown", "7d")
     download_through(team.start("old"), LAMP)
+    team.run("old", "config", "set", "cooldown", "7d")
     team.index.switches.status = 503
     new = team.start("new")
-    assert versions(new, "lamp") == ["1.0"]
+    assert versions(new, "lamp") == []
     team.index.switches.status = None
-    assert versions(new, "lamp") == ["1.0", "2.0"]
+    assert versions(new, "lamp") == []
 
 
 # Pins

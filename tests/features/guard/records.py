@@ -19,6 +19,7 @@ from tests.lib.wheels import Archive
 from dpip.__main__ import main
 from dpip.ipc.owner import Owner
 from dpip.ipc.relay_protocol import RelayContext
+from dpip.store.databases import Databases
 
 
 def record(identifier: str, name: str, *versions: str, **events: str) -> dict[str, Any]:
@@ -75,3 +76,10 @@ def proxied(running: AnyNode, url: str, *extra: str, **headers: str) -> tuple[in
     headers["accept"] = "application/vnd.pypi.simple.v1+json"
     headers["dpip_relay"] = json.dumps(RelayContext("http", indexes=extra, explicit=extra))
     return ask(f"{running.url}/upstream/{url.removeprefix('http://')}", **headers)
+
+
+def backdate_pages(home: Path, days: float) -> None:
+    """Make it look as if the node of a home had first seen all its pages some days earlier."""
+    statement = "UPDATE arrivals SET at = at - ?"
+    with Databases(home) as databases:
+        databases.catalog.write(lambda db: db.execute(statement, (days * 86400,))).result()

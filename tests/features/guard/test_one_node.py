@@ -9,7 +9,15 @@ import sys
 from pathlib import Path
 
 import pytest
-from tests.features.guard.records import aged, ask, command, path_of, record, wait_for_feeds
+from tests.features.guard.records import (
+    aged,
+    ask,
+    backdate_pages,
+    command,
+    path_of,
+    record,
+    wait_for_feeds,
+)
 from tests.features.guard.two_releases import (
     NEW,
     OLD,
@@ -140,20 +148,21 @@ def test_a_home_with_a_block_never_works_without_its_node(home: Path, index: Fix
 
 
 @pytest.mark.parametrize("hashes", [True, False])
-def test_without_upload_times_only_later_files_are_new(
+def test_without_upload_times_a_file_is_as_old_as_the_node_has_known_it(
     home: Path, index: FixtureIndex, hashes: bool
 ) -> None:
     index.switches.json, index.switches.hashes = False, hashes
     with node(home) as running:
         first = (page(running.url, "demo") or {})["files"][0]["url"].removeprefix("../..")
         assert ask(running.url + first)[0] == 200
+    backdate_pages(home, 8)
     index.add("demo", wheel("demo", "3.0"))
     index.add("other", wheel("other", "1.0"))
     for _ in range(2):
         with node(home, DPIP_COOLDOWN="7 days") as running:
             assert filenames(running.url, "demo") == [OLD.filename, NEW.filename]
             assert command(home, "rules", "explain", "demo==3.0").startswith("cooldown: ")
-            assert filenames(running.url, "other")
+            assert filenames(running.url, "other") == []
 
 
 @pytest.mark.promise(name="private-guesses")

@@ -69,6 +69,8 @@ def test_a_project_that_has_left_the_list_is_asked_for_until_it_is_gone(
     index.unlisted = {"lamp"}
     assert sync(tmp_path, index)[1].complete
     assert versions(tmp_path, "lamp") == ["1.0"]
+    pages = [seen for seen in index.requests if seen.path == "/simple/lamp/"]
+    assert ["no-cache" in seen.headers["cache-control"] for seen in pages] == [False, True]
     index.status["lamp"] = ("quarantined", None)
     sync(tmp_path, index)
     assert versions(tmp_path, "lamp") == []

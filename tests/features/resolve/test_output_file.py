@@ -261,9 +261,9 @@ def test_flags_that_choose_files_are_written_on_request(resolve: Resolve) -> Non
     command = "desk --no-index -f wheels --pre --prefer-binary -o lock.txt"
     resolve(f"{command} --emit-find-links --emit-build-options")
     assert LOCK.read_text().startswith("--no-index\n--find-links wheels\n--pre\n--prefer-binary\n")
-    err = resolve(f"{command} --no-emit-build-options").err
+    err = resolve(f"{command} --no-emit-build-options", code=2).err
     assert "together with --emit-find-links" in err
-    assert "--pre" not in err
+    assert "--pre" not in resolve(f"{command} --emit-find-links --no-emit-build-options").err
 
 
 def test_the_indexes_of_the_command_are_written_without_pips(

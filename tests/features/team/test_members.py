@@ -385,16 +385,13 @@ async def test_an_unknown_age_is_said(office: Office) -> None:
     alice = await office.member()
     await alice.versions("dated")
     office.index.switches.upload_times = False
-    await alice.versions("demo")
+    assert await alice.versions("demo") == []
     assert await alice.download(GOOD) == (200, GOOD.content)
     guarding = alice.node.features.guard
-    assert [notice.kind for _, _, notice in guarding.guard.warnings] == ["age-unknown"]
-    alarms = (await guarding.status())["alarms"]
-    assert [(alarm["kind"], alarm["project"]) for alarm in alarms] == [("age-unknown", "demo")]
-    for name, reason in {"demo": "age unknown", "dated": "it is older than the cooldown"}.items():
-        assert (await operation(guarding.admin_handlers, "explain")(name))["files"][0][
-            "reason"
-        ].startswith(reason)
+    assert [notice.kind for _, _, notice in guarding.guard.warnings] == ["cooldown"]
+    explain = operation(guarding.admin_handlers, "explain")
+    for name, reason in {"demo": "no upload time", "dated": "older than the cooldown"}.items():
+        assert reason in (await explain(name))["files"][0]["reason"]
 
 
 @in_office(cooldown="7 days", cooldown_exceptions=("exempt",))

@@ -316,6 +316,7 @@ def test_a_file_that_is_recorded_without_a_time_stays_old(guarded: GuardedHome) 
     guarded.put_page(undated)
     assert in_cooldown(guarded, "wick") == []
     assert guarded.guard.of_unknown_age("wick") == [undated.filename]
+    assert [alarm.kind for alarm in guarded.guard.alarms("wick")] == ["age-unknown"]
 
 
 def test_the_first_files_of_a_snapshot_count_as_old(guarded: GuardedHome, tmp_path: Path) -> None:

@@ -250,12 +250,15 @@ def test_a_blocked_tool_does_not_run_from_the_cache_of_uv(
     assert "UV_TOOL_DIR" in command(home, "rules", "who-has", "demo==2.0")
 
 
-def test_a_cooldown_without_upload_times_is_reported(home: Path, index: FixtureIndex) -> None:
+def test_a_cooldown_holds_on_a_new_node_without_upload_times(
+    home: Path, index: FixtureIndex
+) -> None:
     index.switches.upload_times = False
     with node(home, DPIP_COOLDOWN="7 days"):
-        assert "age unknown, so the cooldown did not apply: demo" in said(
-            "download", "demo", fails=False
-        )
+        assert "cooldown_exceptions" in said("download", "demo", fails=True)
+        assert "cooldown_exceptions" in said("resolve", "demo", fails=True)
+    with node(home, DPIP_COOLDOWN="7 days", DPIP_COOLDOWN_EXCEPTIONS=index.url):
+        assert dpip("download", "demo").returncode == 0
 
 
 def test_an_install_from_the_cache_of_uv_fails(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:

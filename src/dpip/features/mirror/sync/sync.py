@@ -40,7 +40,7 @@ from dpip.features.mirror.sync.plan import (
     selectable_projects,
 )
 from dpip.features.mirror.sync.queue import SyncQueue
-from dpip.simple.client import patiently
+from dpip.simple.client import bypasses_caches, patiently
 from dpip.simple.repository import HostBusy, ProjectNotFound, UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
@@ -56,7 +56,9 @@ if TYPE_CHECKING:
     from dpip.cache.protocols import PageFetcher
     from dpip.features.mirror.rules.scope import MirrorScope
     from dpip.features.mirror.sync.due import FollowedProject
+    from dpip.simple.client import Fetched
     from dpip.simple.model import File
+    from dpip.simple.page import Validators
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
 
@@ -243,9 +245,7 @@ class Sync:
             stored = await asyncio.to_thread(self._catalog.project, one.name)
             before = PageSummary(record.serial, empty=not (stored and stored.files))
         try:
-            fetched = await patiently(
-                partial(self._upstream.fetch, one.name, known), self._patience
-            )
+            fetched = await self._fetch_page(one, known)
         except ProjectNotFound:
             return await self._missing_page(one, is_stored=record is not None)
         page, now = fetched.project, self._now()
@@ -269,6 +269,16 @@ class Sync:
                 )
             await store_page(self._catalog, one.name, fetched, now=now)
         return judgement.problem
+
+    async def _fetch_page(self, project: FollowedProject, known: Validators | None) -> Fetched:
+        # A project leaves the list when it is deleted or quarantined, and a cache on the way may
+        # still have its old page.
+        before = bypasses_caches.set(not project.listed)
+        try:
+            fetch = partial(self._upstream.fetch, project.name, known)
+            return await patiently(fetch, self._patience)
+        finally:
+            bypasses_caches.reset(before)
 
     async def _missing_page(self, project: FollowedProject, *, is_stored: bool) -> str:
         """Remove a project that upstream does not have; return why it must be asked for again."""
