@@ -587,6 +587,51 @@ def test_the_printed_cids_cover_the_private_packages(
     assert str(made.private_root) in printed.err
 
 
+@pytest.mark.parametrize("earlier_private", [[], [SECRET]])
+@pytest.mark.parametrize("later_private", [[], [wheel("secret", "2.0")]])
+@pytest.mark.parametrize("later_public", [[LAMP], [LAMP, OIL]])
+def test_an_update_outlives_the_snapshot_before_it(
+    use: Use,
+    tmp_path: Path,
+    earlier_private: list[Archive],
+    later_private: list[Archive],
+    later_public: list[Archive],
+) -> None:
+    earlier = export(tmp_path / "a.car", [LAMP], earlier_private)
+    later = export(tmp_path / "b.car", later_public, later_private, since=earlier.root)
+    for name in ("a.car", "b.car"):
+        use(tmp_path / name, "--include-private")
+    if earlier.roots != later.roots:
+        for _ in range(2):  # A repeated command must not take the update for the earlier file.
+            assert main(["snapshot", "remove", str(tmp_path / "a.car")]) == 0
+    assert main(["store", "gc", "--cache", "--grace", "0s"]) == 0
+    assert settings.load().followed_indexes == (str(later.root),)
+    assert read(later.root, f"lamp/{LAMP.filename}") == LAMP.content
+    assert main(["snapshot", "show", str(tmp_path / "b.car")]) == 0
+
+    assert main(["snapshot", "remove", str(tmp_path / "b.car")]) == 0
+    assert settings.load().followed_indexes == ()
+    with pytest.raises(NotInStore):
+        read(later.root, FILE_LIST)
+
+
+def test_a_cid_that_several_files_have_removes_none(
+    use: Use, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    earlier = export(tmp_path / "a.car", [LAMP], [SECRET])
+    later = export(tmp_path / "b.car", [LAMP], [wheel("secret", "2.0")])
+    for name in ("a.car", "b.car"):
+        use(tmp_path / name, "--include-private")
+    assert main(["snapshot", "remove", str(earlier.root)]) == 2
+    assert main(["snapshot", "remove", str(earlier.private_root)]) == 0
+    assert main(["snapshot", "list"]) == 0
+    assert capsys.readouterr().out.endswith(f"; private packages: {later.private_root}\n")
+    assert read(later.root, f"lamp/{LAMP.filename}") == LAMP.content
+    assert main(["snapshot", "remove", str(later.root)]) == 0
+    with pytest.raises(NotInStore):
+        read(later.root, FILE_LIST)
+
+
 def test_remove_says_what_goes_and_what_stays(
     use: Use, tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -599,8 +644,8 @@ def test_remove_says_what_goes_and_what_stays(
     export(tmp_path / "b.car", [LAMP], [SECRET])
     use(tmp_path / "b.car", "--include-private")
     assert "its CID from `dpip snapshot list`" in remove("gone.car", code=2)
-    said = remove("a.car")
-    assert "are one snapshot" in said
+    assert "nothing is removed" in remove("a.car")
+    said = remove("b.car")
     assert f"stay: {SECRET.filename}\nhint: remove one with `dpip private delete FILE`" in said
     assert "`dpip store gc --cache`" in said
     assert main(["private", "delete", SECRET.filename]) == 0

@@ -49,7 +49,7 @@ from dpip.ipfs.errors import (
 )
 from dpip.ipfs.remote import in_thread
 from dpip.ipfs.unixfs import Kind
-from dpip.store.archives.pin_names import IMPORTED, WHOLE
+from dpip.store.archives.pin_names import WHOLE, is_import_pin
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -252,7 +252,9 @@ def release_ended(
     for one in map(Subscription.parse, before):
         if one.label not in now:
             names += [WHOLE + one.label, PARTIAL + one.label]
-            names += [] if keeps_imports else [IMPORTED + one.label]
+            if one.root and not keeps_imports:
+                imports = filter(is_import_pin, archives.pins.except_automatic())
+                names += [pin.name for pin in imports if str(pin.cid) == one.root]
         elif one.keep and not now[one.label].keep:
             names.append(WHOLE + one.label)
     for name in names:

@@ -33,8 +33,8 @@ from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
 from dpip.client.node import changes
 from dpip.features.private.changes import add_upload
-from dpip.features.private.packages import SNAPSHOT_UPLOADER, PrivatePackages
-from dpip.features.published import confidential, ipfs_content, kubo
+from dpip.features.private.packages import PrivatePackages
+from dpip.features.published import confidential, ipfs_content
 from dpip.features.published.commands import following
 from dpip.features.published.exits import NotPublic
 from dpip.features.published.following import reading
@@ -65,10 +65,10 @@ from dpip.features.snapshots.importing import (
     store_index,
     verified,
 )
+from dpip.features.snapshots.removing import imported_files, remove_snapshot
 from dpip.features.snapshots.snapshot import PIN, SnapshotFile
 from dpip.home import check_format
 from dpip.ipfs import CID
-from dpip.ipfs.disk import ContentPin
 from dpip.ipfs.errors import IpfsError
 from dpip.simple.filenames import is_distribution_of, release_key
 from dpip.simple.names import normalize
@@ -76,8 +76,8 @@ from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.routing import TEAM, uploads_of
 from dpip.simple.upload import FileExists
 from dpip.store.archives.content_store import NotInStore, opened, with_file_errors
-from dpip.store.archives.pin_names import IMPORTED
-from dpip.store.archives.repositories import note_arrival, note_removal
+from dpip.store.archives.pin_names import import_pin, private_root_in
+from dpip.store.archives.repositories import note_arrival
 from dpip.store.databases import Databases
 from dpip.store.team_config import settings_in_force
 
@@ -188,7 +188,7 @@ def _use(config: Settings, args: argparse.Namespace) -> None:
         index = _import(config, Path(args.snapshot), args)
         wanted = Subscription("", root=str(index.root))
         # Before the setting, so that no server follows a snapshot which it does not have yet.
-        pin = ContentPin(index.root, f"{IMPORTED}{index.root}")
+        pin = import_pin(index.root, index.private_root)
         team_pins.share(config.home, [pin], quiet=args.quiet)
         private_root = index.private_root
         public = [each.file for each in index.public]
@@ -375,46 +375,6 @@ def _check_new_uploads(
         )
 
 
-def _remove(config: Settings, args: argparse.Namespace) -> None:
-    gone = named_snapshot(args.snapshot)
-    was_used = any(map(gone.is_same, following.followed(config)))
-    if was_used:
-        following.unfollow(config, gone)
-    root = CID.parse(gone.root)
-    # An import that was interrupted, or a restored database, has the pin without the setting.
-    names = (PIN, IMPORTED + gone.root)
-    was_of_team = team_pins.withdraw(config.home, [ContentPin(root, name) for name in names])
-    with opened(config.home) as archives:
-        unpinned = [name for name in names if archives.pins.remove(root, name)]
-    was_kept = bool(unpinned or was_of_team)
-    if was_kept:
-        kubo.update_daemon(config, f"the snapshot {gone.root} is removed from this node")
-    if was_used or was_kept:
-        with Databases(config.home) as databases:
-            note_removal(databases.catalog, str(root))
-        print_summary(
-            "Removed the snapshot. Its packages stay in the cache; `dpip store gc --cache` empties"
-            " that, except for the files of the last hour"
-        )
-        _mention_private(config)
-    else:
-        sys.stderr.write(f"warning: no snapshot {gone.root} here: see `dpip snapshot list`\n")
-    print_result({"root": gone.root, "removed": was_used or was_kept}, as_json=args.json)
-
-
-def _mention_private(config: Settings) -> None:
-    """Say what `remove` does if files with private packages were imported."""
-    with Databases(config.home) as databases:
-        left = PrivatePackages(databases.state).uploaded_by(SNAPSHOT_UPLOADER)
-    if left:
-        sys.stderr.write(
-            "note: files that differ only in their private packages are one snapshot, so this has"
-            " removed the public packages of all of them\n"
-            f"note: the private packages of all snapshots stay: {short_list(left)}\n"
-            "hint: remove one with `dpip private delete FILE`\n"
-        )
-
-
 # Looking at snapshots
 
 
@@ -468,7 +428,7 @@ def _shown_name(file: dict[str, Any]) -> str:
 
 def _list(config: Settings, args: argparse.Namespace) -> None:
     used = {one.root: one for one in following.followed(config) if one.root}
-    answer, rows = [], []
+    answer, rows, imports = [], [], imported_files(config)
     with ipfs_content.opened(config) as content:
         made = [str(root) for root in content.archives.pins.named(PIN)]
         for root in dict.fromkeys([*used, *made]):
@@ -482,7 +442,11 @@ def _list(config: Settings, args: argparse.Namespace) -> None:
                 "made_here": root in made,
             }
             state = ", ".join(key.replace("_", " ") for key, is_so in facts.items() if is_so)
-            rows.append((root, state, "not all stored" if files is None else summary_of(files)))
+            about = "not all stored" if files is None else summary_of(files)
+            of_files = (private_root_in(pin) for pin in imports if str(pin.cid) == root)
+            if private_roots := list(filter(None, of_files)):
+                about += f"; private packages: {', '.join(private_roots)}"
+            rows.append((root, state, about))
             size = None if files is None else sum(file.size for file in files)
             count = None if files is None else len(files)
             answer.append({"root": root, **facts, "file_count": count, "bytes": size})
@@ -503,4 +467,4 @@ def _files_in(blocks: Blockstore, root: str) -> list[SnapshotFile]:
         ) from None
 
 
-_ACTIONS = {"show": _show, "use": _use, "list": _list, "remove": _remove}
+_ACTIONS = {"show": _show, "use": _use, "list": _list, "remove": remove_snapshot}

@@ -13,9 +13,7 @@ from dpip.base.units import counted, format_size, short_list
 from dpip.cli.text import printable
 from dpip.features.prefetch import platforms
 from dpip.features.published.indexes import Subscription
-from dpip.features.snapshots.importing import (
-    root_of,
-)
+from dpip.features.snapshots.importing import roots_of
 from dpip.store.archives.content_store import with_file_errors
 from dpip.tools.uv_pythons import python_version_in
 
@@ -54,7 +52,7 @@ def named_snapshot(snapshot: str) -> Subscription:
                 hint="give the path of the file, or its CID from `dpip snapshot list`",
             )
         with with_file_errors():
-            return Subscription("", root=str(root_of(Path(snapshot))))
+            return Subscription("", root=str(roots_of(Path(snapshot))[0]))
     with contextlib.suppress(UsageError):
         if (subscription := Subscription.parse(snapshot)).root:
             return subscription

@@ -55,7 +55,7 @@ from dpip.features.snapshots.common import (
     print_coverage,
     summary_of,
 )
-from dpip.features.snapshots.importing import BadSnapshot, root_of
+from dpip.features.snapshots.importing import BadSnapshot, roots_of
 from dpip.features.snapshots.pythons import find_pythons
 from dpip.features.snapshots.snapshot import PIN, SnapshotFile, blocks_of, make_snapshot, write_car
 from dpip.features.snapshots.verdicts import IncompleteSnapshot
@@ -298,7 +298,7 @@ def _is_file_of(path: Path, snapshot: str) -> bool:
     if is_file(snapshot):
         return path.samefile(snapshot)
     with contextlib.suppress(BadSnapshot, OSError):
-        return str(root_of(path)) == named_snapshot(snapshot).root
+        return str(roots_of(path)[0]) == named_snapshot(snapshot).root
     return False
 
 

@@ -46,7 +46,7 @@ from dpip.simple.filenames import is_safe_filename
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.repository import UpstreamInvalid
-from dpip.store.archives.pin_names import IMPORTED
+from dpip.store.archives.pin_names import import_pin
 from dpip.store.catalog.file_records import record_on_disk
 from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.catalog.tombstones import QUARANTINED
@@ -141,13 +141,13 @@ def verified(
         yield index
 
 
-def root_of(path: Path) -> CID:
-    """Return the CID in the header of a CAR file, unverified. Raises BadSnapshot and OSError."""
+def roots_of(path: Path) -> list[CID]:
+    """Return the CIDs in the header of a CAR file, unverified. Raises BadSnapshot and OSError."""
     with path.open("rb") as source, _blaming(path, _HEADER):
         roots = car.read(source).roots
     if not roots:
         raise BadSnapshot(f"{path} is not a snapshot: it has no root", hint="")
-    return roots[0].to_v1()
+    return [root.to_v1() for root in roots]
 
 
 def files_of(blocks: Blockstore, root: CID) -> list[SnapshotFile]:
@@ -348,4 +348,4 @@ def store_index(
         done += each.file.size
     # The pages, and the leaves of archives that cannot be made from the complete file.
     archives.store.put(walk(index.blocks, index.root, stored))
-    archives.pins.add(index.root, f"{IMPORTED}{index.root}")
+    archives.pins.add(index.root, import_pin(index.root, index.private_root).name)

@@ -1,6 +1,13 @@
 """The names of the pins that dpip makes for indexes. Users choose all others."""
 
-from dpip.ipfs.disk import PARTIAL, PIN
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from dpip.ipfs.disk import PARTIAL, PIN, ContentPin
+
+if TYPE_CHECKING:
+    from dpip.ipfs import CID
 
 WHOLE = "kept "
 """Prefix of the name of the pin of a whole followed index."""
@@ -10,6 +17,23 @@ PUBLISHED = "index "
 """The same for an index that the home publishes."""
 UNLISTED = ", not from public hosts"
 """Suffix of a second pin of such an index, if it has files from outside `public_hosts`."""
+_WITH_PRIVATE = " with "
+
+
+def import_pin(root: CID, private_root: CID | None = None) -> ContentPin:
+    """Return the pin of an imported file. Files with other private packages may have its root."""
+    suffix = "" if private_root is None else f"{_WITH_PRIVATE}{private_root}"
+    return ContentPin(root, f"{IMPORTED}{root}{suffix}")
+
+
+def is_import_pin(pin: ContentPin) -> bool:
+    """Return whether a pin is a result of `import_pin`."""
+    return pin.name.startswith(import_pin(pin.cid).name)
+
+
+def private_root_in(pin: ContentPin) -> str | None:
+    """Return the CID of the private packages in the name of an `import_pin`, if it has one."""
+    return pin.name.partition(_WITH_PRIVATE)[2] or None
 
 
 def is_foreign_pin(name: str) -> bool:

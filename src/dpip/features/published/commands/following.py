@@ -33,10 +33,9 @@ from dpip.features.published.keep import release_ended
 from dpip.home import Home, disk_errors, prepare
 from dpip.ipc.starting import started_node
 from dpip.ipfs import CID
-from dpip.ipfs.disk import ContentPin
 from dpip.node.access.public_services import PublicService
 from dpip.store.archives.content_store import opened
-from dpip.store.archives.pin_names import IMPORTED
+from dpip.store.archives.pin_names import is_import_pin
 from dpip.store.archives.repositories import note_removal
 from dpip.store.databases import Databases
 from dpip.store.team_config import change_followed_indexes, is_server_of_team, settings_in_force
@@ -147,7 +146,8 @@ def _save(config: settings.Settings, strings: list[str]) -> list[str]:
         update(home, "followed_indexes", ",".join(strings), [check_followed_indexes])
     now = {one.label: one for one in map(Subscription.parse, strings)}
     roots = [one.root for one in followed(config) if one.root and one.label not in now]
-    team_pins.withdraw(home, [ContentPin(CID.parse(root), IMPORTED + root) for root in roots])
+    imports = filter(is_import_pin, team_pins.holding(home) if roots else ())
+    team_pins.withdraw(home, [pin for pin in imports if str(pin.cid) in roots])
     for root in roots:
         with Databases(home) as databases:
             note_removal(databases.catalog, str(CID.parse(root)))

@@ -1,0 +1,132 @@
+"""`dpip snapshot remove`: stop using a snapshot, unless another one in use has the same packages.
+
+Files that differ only in their private packages have one public root, which the home follows once.
+Each imported file pins that root under a name of its own (`import_pin`), and the root is given up
+with the last of those pins.
+"""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import UsageError
+from dpip.base.units import short_list
+from dpip.cli import team_pins
+from dpip.cli.output import print_result
+from dpip.cli.streams import print_summary
+from dpip.features.private.packages import SNAPSHOT_UPLOADER, PrivatePackages
+from dpip.features.published import kubo
+from dpip.features.published.commands import following
+from dpip.features.published.indexes import Subscription
+from dpip.features.snapshots.common import is_file, named_snapshot
+from dpip.features.snapshots.importing import roots_of
+from dpip.features.snapshots.snapshot import PIN
+from dpip.ipfs import CID
+from dpip.ipfs.disk import ContentPin
+from dpip.store.archives.content_store import opened, with_file_errors
+from dpip.store.archives.pin_names import import_pin, is_import_pin, private_root_in
+from dpip.store.archives.repositories import note_removal
+from dpip.store.databases import Databases
+
+if TYPE_CHECKING:
+    import argparse
+    from collections.abc import Collection, Sequence
+
+    from dpip.settings import Settings
+
+
+def remove_snapshot(config: Settings, args: argparse.Namespace) -> None:
+    """Run the command. Raises UsageError for a CID that stands for several files."""
+    imports = imported_files(config)
+    named = _named_pin(args.snapshot, imports)
+    if others := [pin for pin in imports if pin.cid == named.cid and pin != named]:
+        is_removed = _unpin(config, [named])
+        _mention_others(named, others, is_removed=is_removed)
+    else:
+        is_removed = _give_up_root(config, named)
+    if is_removed:
+        _mention_private(config)
+    print_result({"root": str(named.cid), "removed": is_removed}, as_json=args.json)
+
+
+def imported_files(config: Settings) -> list[ContentPin]:
+    """Return the pin of each file that is in use in a home, or on the other servers of its team."""
+    with opened(config.home) as archives:
+        pins = {*archives.pins.except_automatic(), *team_pins.holding(config.home)}
+    return sorted(filter(is_import_pin, pins), key=lambda pin: pin.name)
+
+
+def _named_pin(argument: str, imports: Sequence[ContentPin]) -> ContentPin:
+    """Return the pin for a file, its CID, or that of its private packages. It need not exist."""
+    root = CID.parse(named_snapshot(argument).root)
+    if is_file(argument):
+        with with_file_errors():
+            return import_pin(*roots_of(Path(argument))[:2])
+    matching = [pin for pin in imports if pin.cid == root or private_root_in(pin) == str(root)]
+    if not matching or import_pin(root) in matching:
+        return import_pin(root)
+    if len(matching) > 1:
+        raise UsageError(
+            f"nothing is removed: {len(matching)} snapshots in use have the CID {root}",
+            hint="name the file of one, or its other CID from `dpip snapshot list`",
+        )
+    return matching[0]
+
+
+def _unpin(config: Settings, pins: Collection[ContentPin]) -> bool:
+    """Remove pins here and on the other servers; return whether there was any."""
+    of_team = team_pins.withdraw(config.home, pins)
+    with opened(config.home) as archives:
+        own = [pin for pin in pins if archives.pins.remove(pin.cid, pin.name)]
+    return bool(own or of_team)
+
+
+def _give_up_root(config: Settings, last: ContentPin) -> bool:
+    """Stop following and keeping the public packages; return whether the home had them."""
+    gone = Subscription("", root=str(last.cid))
+    was_used = any(map(gone.is_same, following.followed(config)))
+    if was_used:
+        following.unfollow(config, gone)
+    # An import that was interrupted, or a restored database, has the pin without the setting.
+    was_kept = _unpin(config, [ContentPin(last.cid, PIN), last])
+    if was_kept:
+        kubo.update_daemon(config, f"the snapshot {gone.root} is removed from this node")
+    if not (was_used or was_kept):
+        sys.stderr.write(f"warning: no snapshot {gone.root} here: see `dpip snapshot list`\n")
+        return False
+    with Databases(config.home) as databases:
+        note_removal(databases.catalog, gone.root)
+    print_summary(
+        "Removed the snapshot. Its packages stay in the cache; `dpip store gc --cache` empties"
+        " that, except for the files of the last hour"
+    )
+    return True
+
+
+def _mention_others(named: ContentPin, others: Sequence[ContentPin], *, is_removed: bool) -> None:
+    if is_removed:
+        print_summary(
+            "Removed the snapshot. Its public packages stay in use, because another snapshot has"
+            " the same ones"
+        )
+        return
+    # This is also the case for a file that was imported before each file had a pin of its own.
+    other = private_root_in(others[0]) or named.cid
+    sys.stderr.write(
+        "warning: nothing is removed: a snapshot in use has the same public packages, and it may be"
+        " another file than this one\n"
+        f"hint: if you need neither, run `dpip snapshot remove {other}`\n"
+    )
+
+
+def _mention_private(config: Settings) -> None:
+    """Say that the private packages of imported files stay."""
+    with Databases(config.home) as databases:
+        left = PrivatePackages(databases.state).uploaded_by(SNAPSHOT_UPLOADER)
+    if left:
+        sys.stderr.write(
+            f"note: the private packages of all snapshots stay: {short_list(left)}\n"
+            "hint: remove one with `dpip private delete FILE`\n"
+        )
