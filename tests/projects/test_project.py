@@ -76,7 +76,16 @@ def test_dpip_reads_its_own_settings_however_they_are_saved(tmp_path, encoding):
         ("conda-forge::python=3.12.4=h1_0", ["3.12.4"]),
         ("python 3.12.* *_cpython", ["3.12"]),
         ("python=3.11|3.12", ["3.11", "3.12"]),
-        ("python-dotenv=1.0", []),
+        ("python-dotenv=1.0", None),
+        ("python_abi=3.12", None),
+        ("python >=3.10,<3.11.0a0", ["3.10"]),
+        ("python>=3.10.2,<3.10.9", ["3.10"]),
+        ("python[version=3.12.*]", ["3.12"]),
+        ('python[build=*_cpython, version=">=3.11,<3.12"]', ["3.11"]),
+        ("Python=3.12", ["3.12"]),
+        ("python=3.13.0rc1", ["3.13.0"]),
+        ("python=2.7", []),
+        ("python=newest", []),
     ],
 )
 def test_the_pythons_of_an_environment_file(spec, pythons):
@@ -98,7 +107,7 @@ def test_a_named_file_with_inline_metadata_is_a_script():
 
 def test_what_changes_the_result_is_apart_from_warnings():
     write({"pyproject.toml": HEAD + "[tool.uv]\ndependency-metadata = [{name = 'lamp'}]\nnew = 1"})
-    [deciding], [other] = projects.read(Path("pyproject.toml")).not_understood
+    [deciding], [other], _ = projects.read(Path("pyproject.toml")).not_understood
     assert "dependency-metadata" in deciding
     assert "tool.uv.new" in other
 

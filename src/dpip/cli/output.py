@@ -10,6 +10,7 @@ from contextlib import contextmanager, suppress
 from typing import TYPE_CHECKING, Any, ClassVar, Literal, NamedTuple, Self
 
 from dpip.base.secrets.url_secrets import hide_secrets
+from dpip.base.units import format_size
 from dpip.cli.streams import TerminalStream, terminal_of, verbatim
 from dpip.cli.text import printable_lines
 
@@ -22,6 +23,8 @@ PERIOD = 0.1
 """Seconds between two updates."""
 DELAY = 0.4
 """Seconds of work before progress is shown: quick commands neither flicker nor import rich."""
+LOG_PERIOD = 20.0
+"""Seconds between two lines of progress in a log."""
 
 
 class Progress:
@@ -29,18 +32,26 @@ class Progress:
 
     `style` is a value of pip's `--progress-bar`: "auto" is for terminals only, and "raw" writes
     lines that programs can read. A thread does the drawing, so `show` is cheap, and a stalled
-    transfer is seen to stall. There is one line: of several, the last one in use has it.
+    transfer is seen to stall. There is one line: of several, the last one in use has it. With
+    `in_logs`, standard error gets a plain line now and then if it is no terminal.
     """
 
     _lock: ClassVar[threading.RLock] = threading.RLock()
     _current: ClassVar[Progress | None] = None
 
     def __init__(
-        self, label: str, *, unit: Literal["", "B"] = "", quiet: bool = False, style: str = "auto"
+        self,
+        label: str,
+        *,
+        unit: Literal["", "B"] = "",
+        quiet: bool = False,
+        style: str = "auto",
+        in_logs: bool = False,
     ) -> None:
         self._label, self._is_bytes, self._style = label, unit == "B", style
         self._file = terminal_of(sys.stderr) or (sys.stderr if style == "on" else None)
-        self._is_on = style == "on" or (style == "auto" and not quiet and self._file is not None)
+        has_reader = in_logs or self._file is not None
+        self._is_on = style == "on" or (style == "auto" and not quiet and has_reader)
         self._state = 0, 0, ""
         self._next_raw = 0.0
         self._line: ProgressLine | None = None
@@ -84,8 +95,18 @@ class Progress:
                 Progress._current._erase()  # noqa: SLF001 - the same class
             Progress._current, TerminalStream.pause_progress = self, self._paused
             if self._thread is None:
-                self._thread = threading.Thread(target=self._draw, name="progress", daemon=True)
+                work = self._log if self._file is None else self._draw
+                self._thread = threading.Thread(target=work, name="progress", daemon=True)
                 self._thread.start()
+
+    def _log(self) -> None:
+        while not self._closed.wait(LOG_PERIOD):
+            total, done, _ = self._state
+            amount = format_size if self._is_bytes else str
+            share = f": {amount(done)} of {amount(total)}" if done < total else ""
+            with self._lock, suppress(OSError):
+                if Progress._current is self:
+                    sys.stderr.write(f"dpip: still {self._label}{share}\n")
 
     def _draw(self) -> None:
         if self._style != "on" and self._closed.wait(DELAY):

@@ -2,6 +2,7 @@
 
 A backend may ask for more packages than `[build-system]` lists, and a plugin may download anything,
 as those for Rust and JavaScript do. So only the backends and plugins named here count as known.
+Any other requirement matters only if something runs it: the project's own code, or the backend.
 """
 
 from __future__ import annotations
@@ -15,12 +16,12 @@ from typing import TYPE_CHECKING, NamedTuple
 from dpip.archives import InvalidArchive
 from dpip.base.files import toml
 from dpip.projects.setuptools_files import setup_calls
-from dpip.projects.without_builds import build_requires
+from dpip.projects.without_builds import HOOK_REQUIRES, build_requires
 from dpip.resolver.errors import BadMetadata
 from dpip.resolver.formats import requirements_txt
 from dpip.resolver.inputs import PROJECT_FILE
 from dpip.resolver.metadata.isolated_build import BuildSystem
-from dpip.simple.archive_metadata import read_source
+from dpip.simple.archive_metadata import read_entry_points, read_source
 from dpip.simple.names import normalize
 from dpip.tools.files import table
 
@@ -47,6 +48,16 @@ KNOWN_REQUIREMENTS = frozenset(
     | {"hatch-fancy-pypi-readme", "hatch-vcs", "setuptools-scm"}
 )
 """Packages that download nothing in a build, and ask for no others."""
+_PLUGIN_NAME = re.compile(r"flit|hatch|pdm|poetry|setuptools|plugin")
+_PLUGIN_GROUPS = {
+    "hatchling": ("hatch",),
+    "pdm": ("pdm.build.hook",),
+    "setuptools": (
+        *("setuptools.finalize_distribution_options", "setuptools.file_finders"),
+        "egg_info.writers",
+    ),
+}
+"""The groups of entry points that a backend loads by itself. The other backends load none."""
 _DOWNLOADS = re.compile(r"fetch_build_egg|urlopen|urlretrieve|\bpip\b.{0,4}install['\"]")
 
 
@@ -57,6 +68,10 @@ class BuildNeeds(NamedTuple):
     doubt: str = ""
     repositories: tuple[Requirement, ...] = ()
     """The requirements on git repositories, which are not among the others."""
+    optional: frozenset[str] = frozenset()
+    """The names among `requires` that the project does not list, but its backend may ask for."""
+    plugin_groups: tuple[str, ...] = ()
+    """If the only doubt is whether a requirement is a plugin: the entry points that would tell."""
 
 
 def build_files(folder: Path, files: ProjectFiles) -> dict[str, str]:
@@ -100,8 +115,11 @@ def build_needs(
     requires += tuple(each for each in listed[len(system.requires) :] if not each.requirement.url)
     if backend not in KNOWN_BACKENDS or system.backend_path:
         reasons.append(f"the backend {system.backend}")
-    wanted = (each.requirement for each in listed)
-    reasons += (x.name or "a URL" for x in wanted if x.url or x.name not in KNOWN_REQUIREMENTS)
+    wanted = [each.requirement for each in listed]
+    unknown = [x.name or "a URL" for x in wanted if x.url or x.name not in KNOWN_REQUIREMENTS]
+    if _has_build_code(texts, document) or any(requirement.url for requirement in wanted):
+        reasons += unknown
+    reasons += filter(_PLUGIN_NAME.search, unknown)
     if backend == "hatchling":
         reasons += _hatch_hooks(table(document, "tool", "hatch"))
         reasons += {"hatch.toml"} & texts.keys()
@@ -116,9 +134,36 @@ def build_needs(
         # dpip does not follow the sources of builds, and an index may have a stranger's package.
         requires = tuple(each for each in requires if each.requirement.name not in elsewhere)
         reasons.append("a requirement in tool.uv.sources")
+    plugin_groups = _PLUGIN_GROUPS.get(backend, ()) if unknown and not reasons else ()
+    if plugin_groups:
+        reasons += unknown
+    guessed = {line.partition(";")[0] for line in HOOK_REQUIRES.get(backend, ())}
+    optional = frozenset(guessed.difference(requirement.name for requirement in wanted))
     doubt = f"the build of {where} may fetch more, through {reasons[0]}" if reasons else ""
     from_git = (each.requirement for each in listed if each.requirement.url.startswith("git+"))
-    return BuildNeeds(requires, doubt, tuple(from_git))
+    return BuildNeeds(requires, doubt, tuple(from_git), optional, plugin_groups)
+
+
+def is_plugin(wheel: Path, build: BuildNeeds) -> bool:
+    """Return whether the backend of a build loads a wheel by itself, or may do so."""
+    try:
+        text = read_entry_points(wheel).decode("utf-8", "replace")
+    except InvalidArchive:
+        return True
+    groups = re.findall(r"(?m)^\s*\[\s*(.*?)\s*\]", text)
+    return not set(groups).isdisjoint(build.plugin_groups)
+
+
+def _has_build_code(texts: Mapping[str, str], pyproject: Mapping[str, object]) -> bool:
+    """Return whether a build runs code of the project, which may call any build requirement."""
+    tools = table(pyproject, "tool")
+    return (
+        "setup.py" in texts
+        or "cmdclass" in texts.get("setup.cfg", "")
+        or "cmdclass" in table(tools, "setuptools")
+        or table(tools, "hatch", "version").get("source") == "code"
+        or table(tools, "pdm", "version").get("source") == "call"
+    )
 
 
 def _hatch_hooks(hatch: Mapping[str, object]) -> Iterator[str]:

@@ -18,12 +18,15 @@ from dpip.base.packages.requires_python import RequiresPython
 from dpip.projects.files import ProjectFiles
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
 
 _USUAL_NAME = r"environment([-_.].*)?\.ya?ml"
-_PYTHON = r"(?:[\w/.-]+::)?python\s*([<>=!~\d].*)"
-"""A match specification, such as `python=3.12` or `conda-forge::python >=3.11,<3.13`."""
-_CLAUSE = r"([<>!~]=?|==?)?\s*(\d+(?:\.\d+)*)(\.?\*)?"
+_PYTHON = r"(?i)\s*(?:\S+::)?python(?![\w.-])\s*([^\[]*)(?:\[(.*)\])?\s*"
+"""A match specification, such as `conda-forge::python >=3.11` or `python[version='3.12.*']`."""
+_IN_BRACKETS = r"""\bversion\s*=\s*(?:(["'])(.*?)\1|([^,\s]+))"""
+_CLAUSE = r"\s*([<>!~]=?|==?)?\s*(\d+(?:\.\d+)*)(?:\.?(?:a|b|rc|dev)\d*)?(\.?\*)?\s*"
+_MINORS = tuple(f"3.{number}" for number in range(6, 20))
+_MAX_PATCH = 30
 
 
 def is_environment_file(path: Path) -> bool:
@@ -49,29 +52,53 @@ def has_dependencies(text: str) -> bool:
     return yaml.value(yaml.root_or_none(text), "dependencies") is not None
 
 
-def pythons_of(path: Path) -> list[str]:
-    """Return the versions of Python that an environment file admits, oldest first; [] for any."""
+def pythons_of(path: Path) -> list[str] | None:
+    """Return the versions of Python that an environment file admits, oldest first.
+
+    Returns None if the file has no line about Python, and [] if dpip finds no version that fits.
+    """
     root = yaml.root_or_none(text_of(path)) if is_environment_file(path) else None
-    names = (each.value for each in yaml.items(yaml.value(root, "dependencies")))
-    specs = (re.fullmatch(_PYTHON, each) for each in names if isinstance(each, str))
-    if (match := next(filter(None, specs), None)) is None:
-        return []
-    if exact := re.match(r"=*\s*(3\.\d+\.\d+)(?![\d|])", match[1]):
-        return [exact[1]]
+    lines = (node.value for node in yaml.items(yaml.value(root, "dependencies")))
+    matches = (re.fullmatch(_PYTHON, line) for line in lines if isinstance(line, str))
+    specs = list(dict.fromkeys(_version_spec(match) for match in matches if match))
+    if not specs:
+        return None
+    for spec in specs:
+        if exact := re.fullmatch(r"=*\s*(3\.\d+\.\d+)(?:(?:a|b|rc)\d+|\.?\*)?", spec):
+            return [exact[1]]
+    admitted = set(_MINORS).intersection(*map(_minors_in, specs))
+    return [minor for minor in _MINORS if minor in admitted]
 
-    def clause(operator: str, version: str, star: str) -> str:
-        if operator in {"", "=", "=="}:
-            return f"=={version}.*"
-        return f"{operator}{version}{'.*' if star and operator == '!=' else ''}"
 
+def _version_spec(match: re.Match[str]) -> str:
+    """Return the part of a match specification that is about the version."""
+    if in_brackets := re.search(_IN_BRACKETS, match[2] or ""):
+        return (in_brackets[2] or in_brackets[3] or "").strip()
     # What follows the version after a space or `=` is the name of a build.
-    versions = re.split(r"(?<=[\d*])[ =]+(?=[\w*])", match[1])[0]
-    ranges = [
-        RequiresPython.parse(",".join(clause(*each) for each in re.findall(_CLAUSE, part)))
-        for part in versions.split("|")
-    ]
-    minors = (f"3.{number}" for number in range(6, 20))
-    return [x for x in minors if any(each.includes(f"{x}.99") for each in ranges)]
+    return re.split(r"(?<=[\w*])[ =]+(?=[\w*])", match[1])[0].strip()
+
+
+def _minors_in(spec: str) -> Iterator[str]:
+    """Yield the minor versions of which a specification such as `>=3.10,<3.12` admits a release."""
+    if spec.strip("=") in {"", "*"}:
+        yield from _MINORS
+        return
+    for alternative in spec.split("|"):
+        clauses = [re.fullmatch(_CLAUSE, clause) for clause in alternative.split(",")]
+        if not all(clauses):
+            continue
+        allowed = RequiresPython.parse(",".join(map(_specifier, filter(None, clauses))))
+        for minor in _MINORS:
+            if any(allowed.includes(f"{minor}.{patch}") for patch in range(_MAX_PATCH)):
+                yield minor
+
+
+def _specifier(clause: re.Match[str]) -> str:
+    """Return a clause as a specifier of Python's packaging. A pre-release counts as its release."""
+    operator, version, star = clause.groups("")
+    if operator in {"", "=", "=="}:
+        return f"=={version}.*"
+    return f"{operator}{version}{'.*' if star and operator == '!=' else ''}"
 
 
 class EnvironmentFiles(ProjectFiles):

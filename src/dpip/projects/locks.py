@@ -5,6 +5,7 @@ A tool has many more reasons to lock again, and only the tool itself knows them:
 
 from __future__ import annotations
 
+import os
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
@@ -22,6 +23,8 @@ from dpip.projects.workspace import ProjectFolder
 from dpip.resolver.inputs import dependency_group, group_names, parse_dependency
 from dpip.simple.names import normalize
 from dpip.tools.files import array, read_toml, rows, table
+from dpip.tools.uv import UV
+from dpip.tools.uv_settings import settings_of_uv
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
@@ -37,6 +40,12 @@ if TYPE_CHECKING:
 
 _FOLDERS = {"editable", "virtual", "directory"}
 _SYSTEMS_OF_PDM = {"linux": "linux", "darwin": "macos", "win32": "windows"}
+_OPTIONS_OF_UV = {
+    "resolution": ("resolution-mode", "highest"),
+    "prerelease": ("prerelease-mode", "if-necessary"),
+    "fork-strategy": ("fork-strategy", "requires-python"),
+}
+"""The settings that uv.lock records, each with its key there and its default."""
 _SAME_MACHINES = (("x86_64", "amd64"), ("aarch64", "arm64"), ("x86", "i386", "i686"))
 
 
@@ -50,8 +59,23 @@ def why_outdated(project: UserProject, lock: Lock, target: Target) -> Iterator[s
         with suppress(UsageError):  # uv reports an invalid script itself.
             wanted = [replace(parse_dependency(str(line)), extras=()) for line in lines]
             yield from _not_locked(wanted, _local_names(path), lock, settings, target)
+    if tool is UV:
+        yield from _other_options_of_uv(path)
     if has_project_changed(path):
         yield f"{tool.project_file} has changed since it was locked"
+
+
+def _other_options_of_uv(path: Path) -> Iterator[str]:
+    """Name each setting that has another value than when a lock file of uv was written."""
+    settings = settings_of_uv((), path.absolute().parent, os.environ)
+    own = table(metadata_of(script), "tool", "uv") if (script := script_of(path)) else {}
+    recorded = table(read_toml(path), "options")
+    for name, (key, default) in _OPTIONS_OF_UV.items():
+        values = (own.get(name) or settings.value(name), recorded.get(key))
+        # Older versions of uv have a longer name for the default of `prerelease`.
+        now, locked = (str(value or default).removesuffix("-or-explicit") for value in values)
+        if now != locked:
+            yield f"{name} is {now}, but was {locked} when it was locked"
 
 
 def why_not_for(path: Path, target: Target) -> tuple[str, str] | None:

@@ -10,9 +10,11 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.base.http.urls import index_root
 from dpip.base.secrets.url_secrets import expand_variables, hide_secrets
+from dpip.tools import is_lock
 from dpip.tools.files import (
     PROJECT_FILE,
     Table,
+    array,
     read_toml,
     rows,
     table,
@@ -20,7 +22,7 @@ from dpip.tools.files import (
 from dpip.tools.uv_merge import UvSetting
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
+    from collections.abc import Collection, Iterable, Iterator, Mapping
     from pathlib import Path
 
     from dpip.base.http.invitation import Invitation
@@ -36,6 +38,16 @@ _DECIDING = (
 )
 """Parts of the names of settings that change which files a tool asks for."""
 _DECIDING_NAMES = frozenset({"pre", "python", "upgrade", "platform", "python-version"})
+_GUIDING = frozenset(
+    {"resolution", "prerelease", "prerelease-package", "fork-strategy", "torch-backend"}
+    | {"constraint", "constraint-dependencies", "override", "override-dependencies", "overrides"}
+    | {"exclude", "exclude-dependencies", "excludes", "allow-prereleases"}
+    | {"dependency-metadata", "ignore-error-codes", "minimum-libc-version"}
+)
+"""The settings that only guide resolving. A current lock file has their result."""
+RELEASE_AGE = "min-release-age"
+"""A setting of poetry that guides resolving, also that of build requirements."""
+DEV_GROUP = "dev"
 _URL = r"(?i)https?://[^\s\"']+"
 
 
@@ -164,6 +176,27 @@ def indexes_in(text: str, tool: str = "") -> list[NamedIndex]:
     return [NamedIndex(url, tool) for url in re.findall(_URL, text)]
 
 
+class Selection(NamedTuple):
+    """The options with which a user chooses parts of a project. All names are normalized."""
+
+    no_dev: bool = False
+    groups: tuple[str, ...] = ()
+    no_groups: tuple[str, ...] = ()
+    extras: tuple[str, ...] = ()
+    packages: tuple[str, ...] = ()
+
+    def options(self) -> list[str]:
+        """Return the words for a command line of dpip, or of `uv sync`."""
+        words = ["--no-dev"] if self.no_dev else []
+        words += repeated("--group", self.groups) + repeated("--no-group", self.no_groups)
+        return words + repeated("--extra", self.extras) + repeated("--package", self.packages)
+
+
+def repeated(option: str, values: Iterable[str]) -> list[str]:
+    """Return the words that give an option once for each value."""
+    return [word for value in values for word in (option, value)]
+
+
 class ProjectTool:
     """How one tool reads its projects. Its files may be a stranger's, so no type is trusted."""
 
@@ -175,6 +208,8 @@ class ProjectTool:
     """The names of the files beside a project that have its settings."""
     install_command: tuple[str, ...] = ()
     """The subcommand that installs a project, and its options for all extras and groups."""
+    upgrade_command = ""
+    """The command that locks another release of the package whose name follows it."""
     package_switch = ""
     """The key in its table of pyproject.toml that says whether the project is built."""
     keys_that_fetch_more: tuple[tuple[str, ...], ...] = ()
@@ -233,17 +268,21 @@ class ProjectTool:
     def ignored_settings(self, path: Path, environ: Mapping[str, str]) -> Iterator[tuple[str, Any]]:
         """Yield name and value of settings that change an install, and that dpip does not obey."""
         tool = self.tool
+
+        def counts(key: str) -> bool:
+            return is_deciding(key) and not (is_lock(path.name) and only_guides_resolving(key))
+
         for name, value in sorted(environ.items()):
             prefix, _, key = name.lower().partition("_")
             # The variables that name a Python are obeyed.
-            if prefix == tool.name and value and key != "python" and is_deciding(key):
+            if prefix == tool.name and value and key != "python" and counts(key):
                 yield f"the variable {name}", value
         # A lock file is read with the project beside it.
         read = path.with_name(PROJECT_FILE) if path.name == tool.lock_name else path
         for place, document in self.settings(read, environ).items():
             for key, value in {**document, **table(document, "installer")}.items():
                 # pdm's table `strategy` is about adding and updating packages.
-                if key not in {"python", "strategy"} and is_deciding(key):
+                if key not in {"python", "strategy"} and counts(key):
                     yield f"{key} in {place}", value
         project = table(read_toml(path.with_name(PROJECT_FILE)), "tool", tool.name)
         for keys in self.keys_that_fetch_more:
@@ -253,6 +292,23 @@ class ProjectTool:
     def install_commands(self, path: Path) -> list[tuple[str, ...]]:
         """Return the command that installs all of a project, then the plain one."""
         return [(self.tool.name, *self.install_command), (self.tool.name, self.install_command[0])]
+
+    def groups(self, pyproject: Table) -> list[str]:
+        """Return the names of a project's dependency groups, as they are written."""
+        has_old_group = "dev-dependencies" in table(pyproject, "tool", "uv")
+        return [*table(pyproject, "dependency-groups"), *([DEV_GROUP] if has_old_group else [])]
+
+    def default_groups(self, pyproject: Table, groups: list[str]) -> list[str]:
+        """Return the groups that the tool installs without options. `groups` are all there are."""
+        settings = table(pyproject, "tool", "uv")
+        if "default-groups" not in settings:
+            return [DEV_GROUP]
+        is_all = settings["default-groups"] == "all"
+        return groups if is_all else list(map(str, array(settings, "default-groups")))
+
+    def selecting_options(self, selection: Selection, groups: Collection[str]) -> list[str]:
+        """Return the options of the tool's install command. `groups` are those that it installs."""
+        return selection.options()
 
     def named_python(self, folder: Path) -> str | None:
         """Return the version that a project chooses, or ""; None if the tool's projects cannot."""
@@ -275,6 +331,11 @@ def login_in(environ: Mapping[str, str], prefix: str) -> tuple[str, str]:
 def name_in_variables(name: str) -> str:
     """Return the name of an index as variables spell it, such as "MY_INDEX"."""
     return re.sub("[^A-Z0-9]", "_", name.upper())
+
+
+def only_guides_resolving(key: str) -> bool:
+    """Return whether a setting, by its name, has no effect on an install from a current lock."""
+    return key.replace("_", "-") in _GUIDING
 
 
 def is_deciding(key: str) -> bool:

@@ -20,6 +20,8 @@ from dpip.projects.model import (
     Indexes,
     NamedIndex,
     ProjectTool,
+    Selection,
+    repeated,
 )
 from dpip.tools.files import (
     PROJECT_FILE,
@@ -32,7 +34,7 @@ from dpip.tools.files import (
 from dpip.tools.pdm import PDM, configuration_files, root_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Collection, Iterable, Mapping
 
     from dpip.base.http.invitation import Invitation
     from dpip.resolver.formats.requirements_txt import Inputs
@@ -47,6 +49,7 @@ class _Pdm(ProjectTool):
     index_tables: Mapping[str, tuple[str, ...]] = {PROJECT_FILE: ("tool", "pdm", "source")}
     own_files = ("pdm.toml", ".pdm.toml")
     install_command = ("install", "--group=:all")
+    upgrade_command = "pdm update --no-sync"
     package_switch = "distribution"
     keys_that_fetch_more = (
         *(("plugins",), ("options",)),
@@ -138,6 +141,18 @@ class _Pdm(ProjectTool):
                 inputs.exclude_newer_packages[re.sub(r"[-_.]+", "-", name).lower()] = limit
         except ValueError as error:
             raise UsageError(f"pdm's exclude-newer for {folder} is invalid: {error}") from None
+
+    def groups(self, pyproject: Table) -> list[str]:
+        old_groups = table(pyproject, "tool", "pdm", "dev-dependencies")
+        return [*table(pyproject, "dependency-groups"), *old_groups]
+
+    def default_groups(self, pyproject: Table, groups: list[str]) -> list[str]:
+        return groups
+
+    def selecting_options(self, selection: Selection, groups: Collection[str]) -> list[str]:
+        # pdm's `--without` would turn all extras on, and so the groups are named one by one.
+        named = repeated("--group", (*sorted(groups), *selection.extras))
+        return named if groups else ["--prod", *named]
 
     def may_confuse_sources(self, indexes: Indexes, team: Invitation) -> bool:
         # It ignores the errors of a source, so it must have none but the team's.

@@ -12,11 +12,15 @@ from dpip.base.errors import UsageError
 from dpip.base.http.own_urls import is_of_any_setup
 from dpip.base.http.urls import index_root
 from dpip.projects.model import (
+    DEV_GROUP,
+    RELEASE_AGE,
     Indexes,
     NamedIndex,
     ProjectTool,
+    Selection,
     login_in,
     name_in_variables,
+    repeated,
 )
 from dpip.tools.files import (
     PROJECT_FILE,
@@ -28,7 +32,7 @@ from dpip.tools.files import (
 from dpip.tools.poetry import POETRY, poetry_folder
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Collection, Iterator, Mapping
     from pathlib import Path
 
     from dpip.base.http.invitation import Invitation
@@ -43,6 +47,7 @@ class _Poetry(ProjectTool):
     index_tables: Mapping[str, tuple[str, ...]] = {PROJECT_FILE: ("tool", "poetry", "source")}
     own_files = ("poetry.toml",)
     install_command = ("install", "--all-extras", "--all-groups")
+    upgrade_command = "poetry update --lock"
     package_switch = "package-mode"
     keys_that_fetch_more = (("requires-plugins",), ("build-constraints",))
     keys_with_groups = ("group", "dev-dependencies")
@@ -106,11 +111,28 @@ class _Poetry(ProjectTool):
         return {each: read_toml(each) for each in files}
 
     def add_limits(self, folder: Path, environ: Mapping[str, str], inputs: Inputs) -> None:
+        ignored = []
         for path, settings in self.settings(folder / PROJECT_FILE, environ).items():
             if table(settings, "solver").get("min-release-age"):
-                inputs.ignored.append(f"{path}: solver.min-release-age is ignored")
+                ignored.append(f"{path}: solver.min-release-age is ignored")
         if environ.get(name := "POETRY_SOLVER_MIN_RELEASE_AGE", "0") != "0":
-            inputs.ignored.append(f"the variable {name} is ignored")
+            ignored.append(f"the variable {name} is ignored")
+        inputs.ignored += ignored
+        inputs.setting_keys |= dict.fromkeys(ignored, RELEASE_AGE)
+
+    def groups(self, pyproject: Table) -> list[str]:
+        settings = table(pyproject, "tool", "poetry")
+        old_group = [DEV_GROUP] if "dev-dependencies" in settings else []
+        return [*table(pyproject, "dependency-groups"), *table(settings, "group"), *old_group]
+
+    def default_groups(self, pyproject: Table, groups: list[str]) -> list[str]:
+        settings = table(pyproject, "tool", "poetry", "group")
+        return [x for x in self.groups(pyproject) if not table(settings, x).get("optional")]
+
+    def selecting_options(self, selection: Selection, groups: Collection[str]) -> list[str]:
+        omitted = [*([DEV_GROUP] if selection.no_dev else []), *selection.no_groups]
+        words = repeated("--with", selection.groups) + repeated("--without", omitted)
+        return words + repeated("--extras", selection.extras)
 
     def may_confuse_sources(self, indexes: Indexes, team: Invitation) -> bool:
         asked = [each for each in indexes.asked if "*" not in each.excluded]

@@ -12,10 +12,12 @@ from dpip.base.errors import UsageError
 from dpip.base.packages.requires_python import RequiresPython
 from dpip.projects.files import ProjectFiles
 from dpip.projects.lookup import PROJECT_TOOLS, WITH_PYPROJECT, check_tool_is_certain, project_tool
+from dpip.projects.model import RELEASE_AGE, only_guides_resolving
 from dpip.projects.pip import indexes_of_pip
 from dpip.projects.pip_settings import with_pip_settings
 from dpip.projects.poetry import poetry_dependencies
 from dpip.projects.reader import is_project
+from dpip.projects.selection import Choice, choose
 from dpip.projects.settings import apply_settings
 from dpip.projects.setuptools_files import DynamicProject
 from dpip.projects.uv import UV_PROJECTS, metadata_of, script_of
@@ -43,6 +45,7 @@ if TYPE_CHECKING:
     from dpip.projects.model import (
         Indexes,
         ProjectTool,
+        Selection,
     )
     from dpip.resolver.markers.environment import Target
     from dpip.tools import Tool
@@ -58,6 +61,8 @@ class NotUnderstood(NamedTuple):
     """The tool may choose other files because of these."""
     others: list[str]
     """Unknown keys, and those for builds or connections."""
+    for_builds: list[str]
+    """Beside a lock file: those that matter only if the tool has to build a dependency."""
 
 
 class UserProject:
@@ -73,6 +78,7 @@ class UserProject:
         target: The Python and the platform to install for; None for all environments.
         pip: The result of `read_pip_settings`, if the tool obeys those.
         members: For the lock file of a workspace, the names of the wanted members; default: all.
+        selection: The wanted groups, extras and members; None for everything.
     """
 
     def __init__(
@@ -84,6 +90,7 @@ class UserProject:
         target: Target | None = None,
         pip: Inputs | None = None,
         members: Sequence[str] = (),
+        selection: Selection | None = None,
     ) -> None:
         self.path = path
         self.files = files or ProjectFiles()
@@ -91,6 +98,7 @@ class UserProject:
         self.pip = pip or Inputs()
         self._environ = environ
         self._wanted_members = members
+        self._selection = selection
 
     @cached_property
     def reader(self) -> ProjectTool:
@@ -137,6 +145,16 @@ class UserProject:
         return document.find("build-system") is not None or self.path.with_name("setup.py").exists()
 
     @cached_property
+    def choice(self) -> Choice | None:
+        """What the selection means for it; None without one, or if it has no such parts."""
+        is_locked = self.path.name == self.tool.lock_name and self.reader in WITH_PYPROJECT
+        has_parts = self.folder.document.data if is_locked else is_project(self.path)
+        if self._selection is None or not has_parts:
+            return None
+        members = self.members if is_locked and self.reader is UV_PROJECTS else {}
+        return choose(self._selection, self.reader, self.folder, members, self._wanted_members)
+
+    @cached_property
     def lock(self) -> Lock | None:
         """The contents of the file, if it is a lock file."""
         if not is_lock(self.path.name):
@@ -145,10 +163,23 @@ class UserProject:
         return read_lock(self.path.name, text, self.target, beside, self._wanted_members)
 
     @cached_property
+    def chosen_lock(self) -> Lock | None:
+        """The part of `lock` that the selection needs."""
+        if self.lock is None or self.choice is None:
+            return self.lock
+        text, beside = self.files.text(self.path), self.folder.document.data
+        return read_lock(self.path.name, text, self.target, beside, parts=self.choice.parts)
+
+    @cached_property
     def requirements(self) -> list[tuple[Inputs, list[Path]]]:
         """The result of `read_everything` for any other file. Raises DynamicProject."""
         parts = read_everything(
-            self.path, self.files, self.target, with_archives=self.target is not None, pip=self.pip
+            self.path,
+            self.files,
+            self.target,
+            with_archives=self.target is not None,
+            pip=self.pip,
+            chosen=None if self.choice is None else self.choice.parts,
         )
         for inputs, _ in parts:
             self.reader.add_limits(self.path.parent, self._environ, inputs)
@@ -194,7 +225,17 @@ class UserProject:
         """What dpip does not obey in its files, and in the settings of its tool."""
         outside = self.ignored_settings if self.tool.project_file else {}
         deciding = [*self.settings.ignored, *(f"{x} is not taken into account" for x in outside)]
-        return NotUnderstood(deciding, self.settings.warnings)
+        others, keys = self.settings.warnings, self.settings.setting_keys
+        if not is_lock(self.path.name):
+            return NotUnderstood(deciding, others, [])
+        # Whether the lock file is current is another question, which `locks.py` answers.
+        for_builds = [line for line, key in keys.items() if key == RELEASE_AGE]
+        settled = {*for_builds, *(line for line, key in keys.items() if only_guides_resolving(key))}
+        return NotUnderstood(
+            [line for line in deciding if line not in settled],
+            [line for line in others if line not in settled],
+            for_builds,
+        )
 
     @cached_property
     def python(self) -> RequiresPython:
@@ -245,8 +286,11 @@ class UserProject:
         """Return the command that installs all that it names, then the tool's plain command.
 
         There are two because extras may exclude each other. They run in `working_directory(path)`.
+        With a selection, there is only the command for that.
         """
         path = self.path
+        if self.choice:
+            return [self._chosen_command(self.choice)]
         if self.tool.project_file:
             return self.reader.install_commands(path)
         if not is_project(path):
@@ -258,3 +302,11 @@ class UserProject:
         plain = ("pip", "install", "-e", ".")
         wide = (*plain[:-1], f".[{','.join(extras)}]" if extras else ".", *groups)
         return list(dict.fromkeys([wide, plain]))
+
+    def _chosen_command(self, choice: Choice) -> tuple[str, ...]:
+        selection, groups = choice.selection, choice.parts.groups
+        if self.tool.project_file:
+            plain = self.reader.install_commands(self.path)[-1]
+            return (*plain, *self.reader.selecting_options(selection, groups))
+        project = f".[{','.join(selection.extras)}]" if selection.extras else "."
+        return ("pip", "install", "-e", project, *(f"--group={name}" for name in sorted(groups)))

@@ -175,11 +175,17 @@ class _File(msgspec.Struct):
         if keys[-1] in DECIDING and self.document.find(*keys):
             self.ignore(keys, effect)
         else:
-            self.inputs.warnings.append(f"{self.document.origin(keys)}: {dotted(keys)} {effect}")
+            self.inputs.warnings.append(self._line(keys, effect))
 
     def ignore(self, keys: Keys, effect: str = "is ignored") -> None:
         """Note that the result may differ from the tool's because of a key."""
-        self.inputs.ignored.append(f"{self.document.origin(keys)}: {dotted(keys)} {effect}")
+        self.inputs.ignored.append(self._line(keys, effect))
+
+    def _line(self, keys: Keys, effect: str) -> str:
+        line = f"{self.document.origin(keys)}: {dotted(keys)} {effect}"
+        # The last of the keys may be a position in a list.
+        self.inputs.setting_keys[line] = [key for key in keys if isinstance(key, str)][-1]
+        return line
 
     def add_link(self, place: str) -> None:
         """Add a value of --find-links. A path starts at the project."""

@@ -52,6 +52,7 @@ from dpip.simple.filenames import release_of
 from dpip.simple.names import wheel_name
 
 if TYPE_CHECKING:
+    from dpip.resolver.formats.read_locks import Parts
     from dpip.resolver.formats.requirements_txt import Inputs
     from dpip.resolver.markers.environment import Target
 
@@ -87,6 +88,7 @@ def read_everything(
     *,
     with_archives: bool = False,
     pip: Inputs | None = None,
+    chosen: Parts | None = None,
 ) -> list[tuple[Inputs, list[Path]]]:
     """Return what a file requires of indexes, and the local projects that an install builds.
 
@@ -100,9 +102,12 @@ def read_everything(
         with_archives: Whether requirements on the URLs of archives are kept, and those on git
             repositories are put into `Inputs.repositories`.
         pip: The result of `read_pip_settings`, if it is pip that installs the file.
+        chosen: The extras and groups of a project, if the only element is to have just these.
     """
     parts: list[tuple[list[str], list[str]]] = [([], [])]
-    if is_project(path):
+    if chosen is not None:
+        parts = [(sorted(chosen.extras), sorted(chosen.groups))]
+    elif is_project(path):
         project = ProjectFolder(path.parent, files)
         extras = [extra for extra in dependencies_of(project)[1] if extra]
         groups = pyproject.group_names(project.document)

@@ -131,6 +131,20 @@ def read_wheel(path: Path, filename: str) -> bytes:
     return on_disk(path, lambda size: wheel_metadata(filename, size, whole=True))
 
 
+def read_entry_points(path: Path) -> bytes:
+    """Return entry_points.txt of a wheel on disk; nothing if it has none. Raises InvalidArchive."""
+
+    def read(size: int) -> Steps[bytes]:
+        directory = yield from zips.read_directory(size)
+        yield from zips.read_members(directory)
+        for entry in directory.entries:
+            if entry.name.partition("/")[2] == "entry_points.txt" and ".dist-info/" in entry.name:
+                return (yield from zips.read_content(directory, entry, MAX_METADATA))
+        return b""
+
+    return on_disk(path, read)
+
+
 def release_members(path: Path, filename: str) -> Sequence[str]:
     """Return the names in an uploaded zip file, or nothing for a tar.gz.
 

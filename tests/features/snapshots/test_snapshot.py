@@ -639,7 +639,7 @@ def test_remove_says_what_goes_and_what_stays(
         assert main(["snapshot", "remove", str(tmp_path / name)]) == code
         return "".join(capsys.readouterr())
 
-    monkeypatch.setattr("dpip.features.snapshots.commands.print_summary", print)
+    monkeypatch.setattr("dpip.features.snapshots.removing.print_summary", print)
     export(tmp_path / "a.car", [LAMP])
     export(tmp_path / "b.car", [LAMP], [SECRET])
     use(tmp_path / "b.car", "--include-private")

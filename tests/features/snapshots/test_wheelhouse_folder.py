@@ -60,6 +60,18 @@ def test_an_earlier_wheelhouse_is_replaced(write: Write, folder: Path) -> None:
     assert contents(folder) == {DESK: DESK.encode(), WHEELHOUSE_LIST: listed.encode()}
 
 
+@pytest.mark.parametrize("name", [".DS_Store", "python/Thumbs.db", ".gitkeep", ".git/HEAD"])
+def test_what_desktops_and_version_control_leave_stays(
+    write: Write, folder: Path, name: str
+) -> None:
+    write(LAMP, PYTHON)
+    (folder / name).parent.mkdir(exist_ok=True)
+    (folder / name).write_text("clutter")
+    write(DESK)
+    found = contents(folder)
+    assert (found[name], DESK in found, LAMP in found) == (b"clutter", True, False)
+
+
 def test_two_commands_write_one_after_the_other(write: Write, folder: Path) -> None:
     write(LAMP, DESK, PYTHON)
     whole = contents(folder)

@@ -1,6 +1,7 @@
 """`dpip prefetch`: fetch what projects need to be installed offline.
 
-Exit code 1 means that something is missing for a project, or that this is unknown.
+Exit code 1 means that something is missing for a project, or that this is unknown. The examples and
+fixtures below a project do not count for that (`reading/scope.py`).
 """
 
 from __future__ import annotations
@@ -14,9 +15,10 @@ from typing import TYPE_CHECKING
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.system.processes import sigterm_as_interrupt
-from dpip.base.units import counted, format_size
+from dpip.base.units import counted, format_size, short_list
 from dpip.cli.arguments import add_json, add_targets, add_with
 from dpip.cli.output import Progress, print_result
+from dpip.cli.questions import confirm
 from dpip.cli.text import printable
 from dpip.client.environments.target_environment import users_path
 from dpip.client.node import on_demand, queries
@@ -30,8 +32,10 @@ from dpip.features.prefetch.fetching.fetch import (
     fetch,
     plan_without_wheels,
     print_commits,
+    print_not_offered,
 )
 from dpip.features.prefetch.fetching.seeds import fetch_seeds
+from dpip.features.prefetch.options import add_selection, selection_of
 from dpip.features.prefetch.reading import unread
 from dpip.features.prefetch.reading.needs import Installer
 from dpip.features.prefetch.reading.pythons import Pythons
@@ -58,6 +62,7 @@ if TYPE_CHECKING:
 
     from dpip.client.run.tool_additions import ToolAdditions
     from dpip.features.prefetch.reading.needs import InstallTask
+    from dpip.features.prefetch.reading.unread import UnreadFile
     from dpip.settings import Settings
 
 
@@ -74,6 +79,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add_targets(add)
     add_with(add)
+    add_selection(parser)
     mode = parser.add_mutually_exclusive_group().add_argument
     mode("--check", action="store_true", help="Only say what is missing")
     mode(
@@ -114,10 +120,11 @@ def run(args: argparse.Namespace) -> int:
         # With a tag, --check answers for that very system.
         all_versions=bool(args.platform) and not args.check,
         requirements=args.requirements,
+        selection=selection_of(args),
     )
     read = read_projects(request, load_recordings(loaded.home), offline=loaded.offline)
     if not read.tasks:
-        unread.warn_of(read.unread)
+        unread.mention(read.unread, args.places)
         raise UsageError(
             "no lock file, requirements file or pyproject.toml found",
             hint="name the folders with your projects",
@@ -127,27 +134,70 @@ def run(args: argparse.Namespace) -> int:
         fetched = FetchedPlans()
         answers, notes = _with_team(_check(tasks, loaded, args), loaded, args)
     else:
-        fetched, answers = _prefetch(tasks, loaded, args)
-        notes = [_about_downloads(fetched)]
-        if fetched.mirror_hint:
-            sys.stderr.write(f"hint: {printable(fetched.mirror_hint)}\n")
+        fetched, answers = _prefetch(tasks, tasks if args.build else (), loaded, args)
+        notes = []
+    # The settings of tox in an example are of no more interest than the example.
+    below = {task.project.folder for task in tasks if task.is_incidental}
+    unread.mention([file for file in read.unread if file.path.parent not in below], args.places)
+    _print_results(fetched, answers, notes, read.unread, args)
 
+    if to_try := _offer_trial(answers, args):
+        fetched, answers = _prefetch(tasks, to_try, loaded, args)
+        _print_results(fetched, answers, [], read.unread, args)
+    return int(report.worst(_own(answers)) is not Status.STORED)
+
+
+def _own(answers: Sequence[TaskResult]) -> list[TaskResult]:
+    """Return the results that decide the exit code."""
+    return [answer for answer in answers if not answer.task.is_incidental]
+
+
+def _in_doubt(answers: Sequence[TaskResult]) -> list[InstallTask]:
+    """Return the user's tasks that are not stored, but may be after a trial install."""
+    failed = (answer for answer in _own(answers) if answer.verdict.status is not Status.STORED)
+    return [answer.task for answer in failed if report.could_be_tried(answer)]
+
+
+def _offer_trial(answers: Sequence[TaskResult], args: argparse.Namespace) -> list[InstallTask]:
+    """Return the tasks of which a person at a terminal wants a trial install."""
+    tasks = _in_doubt(answers)
+    if not tasks or args.check or args.json or args.build:
+        return []
+    sys.stdout.flush()
+    names = printable(short_list(list(dict.fromkeys(str(task.project) for task in tasks))))
+    note = f"a trial install of {names} runs the project's code, and that of its source packages"
+    return tasks if confirm(note, "Try the install now, in a copy?") else []
+
+
+def _print_results(
+    fetched: FetchedPlans,
+    answers: Sequence[TaskResult],
+    notes: Sequence[str],
+    unread_files: Sequence[UnreadFile],
+    args: argparse.Namespace,
+) -> None:
+    own = _own(answers)
+    status = report.worst(own)
+    if fetched.mirror_hint and status is Status.MISSING:
+        sys.stderr.write(f"hint: {printable(fetched.mirror_hint)}\n")
+    lines = [*report.lines_for_files(own), *notes]
+    if line := report.incidental_line([x for x in answers if x.task.is_incidental]):
+        lines.append(line)
+    if fetched.downloaded:
+        lines.append(_about_downloads(fetched))
+    last_line = report.success_line(own) if status is Status.STORED else report.counts(own)
+    if args.check and status is Status.MISSING:
+        last_line += ". To fetch what is missing, run this without --check"
+    elif not args.build and _in_doubt(answers):
+        last_line += ". --build tries the install offline, and runs the project's code"
     result = {
         "files": [file.filename for file in fetched.downloaded],
         "bytes": sum(file.size or 0 for file in fetched.downloaded),
         "projects": list(report.projects_as_json(answers)),
-        "unread": [file.as_json() for file in read.unread],
+        "unread": [file.as_json() for file in unread_files],
         "git_refs": fetched.git_refs(),
     }
-    last_line = report.counts(answers, len(read.unread))
-    if args.check and report.worst(answers) is Status.MISSING:
-        last_line += ". To fetch what is missing, run this without --check"
-    elif not args.build and any(map(report.could_be_tried, answers)):
-        last_line += ". --build tries the install offline, and runs the project's code"
-    lines = [*report.lines_for_files(answers), *notes, last_line]
-    unread.warn_of(read.unread)
-    print_result(result, *lines, as_json=args.json, is_prose=True)
-    return int(report.worst(answers) is not Status.STORED)
+    print_result(result, *lines, last_line, as_json=args.json, is_prose=True)
 
 
 def _check(
@@ -161,9 +211,12 @@ def _check(
 
 
 def _prefetch(
-    tasks: Sequence[InstallTask], loaded: Settings, args: argparse.Namespace
+    tasks: Sequence[InstallTask],
+    to_try: Sequence[InstallTask],
+    loaded: Settings,
+    args: argparse.Namespace,
 ) -> tuple[FetchedPlans, list[TaskResult]]:
-    """Fetch what tasks need. Whether that is enough is then decided as by --check."""
+    """Fetch what tasks need, after a trial install of some. The results are those of --check."""
     _warn_if_only_here(loaded)
     if queries.is_offline(on_demand.ensure_running(loaded).url):
         command = "dpip config unset offline" if loaded.offline else "dpip node stop"
@@ -172,14 +225,18 @@ def _prefetch(
             hint=f"run `{command}`, or use --check",
         )
     for_trials = FetchedPlans()
-    if args.build:
-        for_trials = _build(tasks, loaded, args.command_table, quiet=args.quiet)
+    tried = {task.project for task in to_try}
+    if to_try:
+        for_trials = _build(to_try, loaded, args.command_table, quiet=args.quiet)
         recordings = load_recordings(loaded.home)
         tasks = [with_trials(task, recordings) for task in tasks]
     fetched = fetch(tasks, loaded, quiet=args.quiet, for_this_home=True)
     print_commits(fetched.commits)
-    for reason in () if args.quiet else fetched.limits_of_locking:
-        sys.stderr.write(f"note: offline, changing a lock file may fail: {printable(reason)}\n")
+    if not args.quiet:
+        print_not_offered(fetched.plans)
+    if fetched.limits_of_locking and not args.quiet:
+        limits = printable(short_list(list(dict.fromkeys(fetched.limits_of_locking))))
+        sys.stderr.write(f"note: offline, changing a lock file may fail: {limits}\n")
     seeds = fetch_seeds(
         (task.machines for task in tasks), loaded, quiet=args.quiet, for_this_home=True
     )
@@ -191,7 +248,7 @@ def _prefetch(
         # project may only seem to be stored, with an older page or release that nothing protects.
         if reasons := verdict_on(plan, InstallFrom.THIS_HOME).problems:
             verdict = Verdict(reasons, verdict.doubts)
-        if args.build:
+        if task.project in tried:
             verdict = _after_trial(verdict, task)
         answers.append(answer._replace(verdict=verdict))
     downloaded = (*for_trials.downloaded, *fetched.downloaded, *seeds.downloaded)
@@ -217,7 +274,7 @@ def _build(
         trial = TrialInstall(task, plan, pythons.program(task.python), node, features)
         with (
             sigterm_as_interrupt(),
-            Progress("installing with and without the network", quiet=quiet),
+            Progress("installing with and without the network", quiet=quiet, in_logs=True),
         ):
             recording = trial.run()
         folder = working_directory(task.project.path)
@@ -237,8 +294,6 @@ def _after_trial(verdict: Verdict, task: InstallTask) -> Verdict:
 
 
 def _about_downloads(fetched: FetchedPlans) -> str:
-    if not fetched.downloaded:
-        return "Nothing to download"
     size = sum(file.size or 0 for file in fetched.downloaded)
     return f"Downloaded {counted(len(fetched.downloaded), 'file')} ({format_size(size)})"
 
@@ -248,7 +303,7 @@ def _record(args: argparse.Namespace, loaded: Settings) -> int:
     if not args.users_command or args.users_command[0].startswith("-"):
         raise UsageError("no command given", hint="use it as in `dpip prefetch -- tox`")
     options = (args.check, args.build, args.forget, args.python, args.platform, args.requirements)
-    if any(options) or args.places != [Path()]:
+    if any(options) or selection_of(args) or args.places != [Path()]:
         raise UsageError(
             "a command runs in this folder and on this machine, so only --json and --quiet apply",
             hint="run `dpip prefetch` with the other arguments afterwards",

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from dpip.base.errors import DpipError
+    from dpip.projects.build_needs import BuildNeeds
 
 
 class ConcernKind(enum.Enum):
@@ -63,6 +64,8 @@ class Concern:
     """Of an unbuilt package: its name."""
     source: str = ""
     """Of an unbuilt package: the SHA-256 of its archive, its commit, or its place."""
+    build: BuildNeeds | None = None
+    """Of an unbuilt package: what its build requires, if the reason is the `doubt` of that."""
     newer_release: str = ""
     """Of an outdated trial: the name and version that the tool may take now."""
     needs_build: bool = False
@@ -93,9 +96,9 @@ def unsolved(reason: str, *, needs_build: bool = False) -> Concern:
     return Concern(ConcernKind.UNSOLVED, reason, needs_build=needs_build)
 
 
-def unbuilt(reason: str, package: str, source: str) -> Concern:
+def unbuilt(reason: str, package: str, source: str, build: BuildNeeds | None = None) -> Concern:
     """Return the concern for a package whose build may need more."""
-    return Concern(ConcernKind.UNBUILT, reason, package=package, source=source)
+    return Concern(ConcernKind.UNBUILT, reason, package=package, source=source, build=build)
 
 
 def uncertain(reason: str, remedy: str = "") -> Concern:

@@ -6,10 +6,13 @@ dpip say that a project installs offline.
 
 from __future__ import annotations
 
+import shlex
 from collections import Counter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from dpip.base.units import counted, shortened
+from packaging.version import Version
+
+from dpip.base.units import counted, short_list, shortened
 from dpip.cli.text import printable
 from dpip.features.prefetch.concerns import ConcernKind
 from dpip.features.prefetch.verdict import Status
@@ -53,6 +56,7 @@ def projects_as_json(results: Sequence[TaskResult]) -> Iterator[dict[str, Any]]:
             "folder": str(folder),
             "files": _unique(_file_name(each.task.project) for each in own),
             "status": str(worst(own)),
+            "incidental": all(result.task.is_incidental for result in own),
             "file_count": file_count(own),
             "pythons": [x for x in by_python if worst(by_python[x]) is Status.STORED],
             "python_from": {each.task.python: each.task.machines.python_from for each in own},
@@ -81,17 +85,40 @@ def lines_for_files(results: Sequence[TaskResult]) -> Iterator[str]:
             yield printable(f"{heading(own)}: {line}")
 
 
-def counts(results: Sequence[TaskResult], unread: int) -> str:
-    """Return a line such as "3 projects: 2 stored, 1 unknown". `unread` is a number of files."""
+def counts(results: Sequence[TaskResult], unreadable: int = 0) -> str:
+    """Return a line such as "3 projects: 2 stored, 1 unknown". `unreadable` counts paths."""
     projects = _by_folder(results).values()
     numbers = Counter(map(worst, projects))
     line = f"{counted(len(projects), 'project')}: "
     line += ", ".join(f"{numbers[status]} {status}" for status in sorted(numbers))
-    if tried := sum(map(_installs_offline, projects)):
-        line += f"; {tried} {'installs' if tried == 1 else 'install'} offline"
-    if unread:
-        line += f"; {counted(unread, 'file')} not read"
+    line += _tried(results)
+    if unreadable:
+        line += f"; {counted(unreadable, 'file')} not read"
     return line
+
+
+def success_line(results: Sequence[TaskResult]) -> str:
+    """Return the last line of a prefetch in which all of the user's projects are stored."""
+    number = len(_by_folder(results))
+    pythons = " and ".join(sorted(_by_python(results), key=Version))
+    line = f"{counted(number, 'project')}: {number} stored for offline use with Python {pythons}"
+    return line + _tried(results)
+
+
+def incidental_line(results: Sequence[TaskResult]) -> str | None:
+    """Return the line about what was only found below the user's project, if there is any."""
+    failed = [result for result in results if result.verdict.status is not Status.STORED]
+    if not results:
+        return None
+    names = printable(short_list(_unique(x.task.project for x in failed or results), MAX_LINES))
+    if failed:
+        return f"Found below the project, but not stored: {names} (name one to see why)"
+    return f"Also stored: {names}"
+
+
+def _tried(results: Sequence[TaskResult]) -> str:
+    tried = sum(map(_installs_offline, _by_folder(results).values()))
+    return f"; {tried} {'installs' if tried == 1 else 'install'} offline" if tried else ""
 
 
 def could_be_tried(result: TaskResult) -> bool:
@@ -106,12 +133,16 @@ def could_be_tried(result: TaskResult) -> bool:
 
 def _details(results: Sequence[TaskResult]) -> list[str]:
     verdicts = [each.verdict for each in results]
-    lines = _unique(each for verdict in verdicts for each in (*verdict.problems, *verdict.doubts))
+    # Below the heading "missing", a doubt would read like another thing that is missing.
+    lines = _unique(problem for verdict in verdicts for problem in verdict.problems)
+    lines = lines or _unique(doubt for verdict in verdicts for doubt in verdict.doubts)
     if lines:
         return shortened(lines, MAX_LINES, hint="(--json prints all)")
     line = counted(file_count(results), "file")
     if all(each.proved_by for each in verdicts):
         line += f"; it installs offline with `{verdicts[0].proved_by}`"
+    elif results[0].task.needs.choice:
+        line += f", for `{shlex.join(results[0].task.project.install_commands()[0])}`"
     return [line]
 
 

@@ -32,6 +32,7 @@ from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
 from dpip.client.node import changes
+from dpip.features.prefetch.options import add_selection
 from dpip.features.private.changes import add_upload
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.published import confidential, ipfs_content
@@ -120,6 +121,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     add_targets(add)
     add_with(add)
+    add_selection(create)
     add("--with-python", action="store_true", help="Add the Python that uv would download")
     add(
         "--exclude",

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING
 
 from packaging.version import Version
 
-from dpip import projects
 from dpip.base.errors import OutputNotWritable, UsageError
 from dpip.base.files import output
 from dpip.base.git.sources import is_repository_archive
@@ -25,8 +24,14 @@ from dpip.cli import team_pins
 from dpip.cli.output import Progress, print_result
 from dpip.cli.text import printable
 from dpip.features.prefetch import report
-from dpip.features.prefetch.fetching.fetch import FetchedPlans, fetch, print_commits
+from dpip.features.prefetch.fetching.fetch import (
+    FetchedPlans,
+    fetch,
+    print_commits,
+    print_not_offered,
+)
 from dpip.features.prefetch.fetching.seeds import SEEDS, fetch_seeds
+from dpip.features.prefetch.options import selection_of
 from dpip.features.prefetch.planning.plan import Plan, by_filename
 from dpip.features.prefetch.platforms import platform_of
 from dpip.features.prefetch.reading import unread
@@ -138,10 +143,8 @@ class _Contents:
                 files = counted(report.file_count([each]), "file")
                 system = platform_of(each.task.target)
                 lines.append(printable(f"{report.heading([each])} on {system}: {files}"))
-            # The commands that install a wheelhouse need nothing that the unread files ask for.
-            unread_files = () if args.format == "wheelhouse" else self.unread_files
             if results:
-                lines.append(report.counts(results, len(unread_files) + len(self.skipped)))
+                lines.append(report.counts(results, len(self.skipped)))
             else:  # It has nothing but Python itself.
                 lines.append(f"It is made for {', '.join(self.made_for)}")
         sys.stderr.writelines(f"{line}\n" for line in lines)
@@ -161,7 +164,7 @@ def _how_to_try_file(contents: _Contents, args: argparse.Namespace) -> Iterator[
     if not (tasks and args.output and args.output.is_file()):
         return
     task, project = tasks[0], tasks[0].project
-    command = projects.read(project.path).install_commands()[-1]
+    command = project.install_commands()[-1]
     if project.requirement:
         command = ("pip", "install", hide_secrets(project.requirement))
     elif is_environment_file(project.path):
@@ -335,7 +338,6 @@ def _create_wheelhouse(config: Settings, args: argparse.Namespace) -> _Contents:
         print_coverage(covers)
         _mention_different_pythons(contents.tasks)
         _mention_uv(contents, args)
-        _mention_unread(contents.unread_files)
     sys.stderr.writelines(f"{printable(line)}\n" for line in house.notes(folder))
     answer = {
         "folder": str(folder),
@@ -375,16 +377,15 @@ def _gather(config: Settings, args: argparse.Namespace) -> _Contents:
         all_versions=True,
         requirements=args.requirements,
         excluded=frozenset(args.exclude),
+        selection=selection_of(args),
     )
     read = read_projects(request, load_recordings(config.home), offline=config.offline)
     unread_files = read.unread
     if args.format == "wheelhouse":
         unread_files = unread.for_wheelhouse(unread_files)
-    # A wheelhouse gets only a note, unless there is nothing else to put into it.
-    if args.format != "wheelhouse" or not read.tasks:
-        unread.warn_of(unread_files)
+    unread.mention(unread_files, args.places)
     _mention_additions(read.tasks)
-    if not (read.tasks or args.with_python):
+    if not (args.with_python or any(map(_asks_for_packages, read.tasks))):
         raise UsageError(
             f"no requirements found in {', '.join(str(each.absolute()) for each in args.places)}",
             hint="name a lock file, a requirements file, or the folder of a project",
@@ -392,7 +393,9 @@ def _gather(config: Settings, args: argparse.Namespace) -> _Contents:
     tasks = targets = read.tasks
     if not targets:
         # A Python without a project is for the same machines as a package without one.
-        targets = read_projects(replace(request, places=(), requirements=SEEDS[:1]), {}).tasks
+        targets = read_projects(
+            replace(request, places=(), requirements=SEEDS[:1], selection=None), {}
+        ).tasks
     uv_version = ""
     if args.with_python:
         pythons = find_pythons(targets, args.python)
@@ -400,6 +403,8 @@ def _gather(config: Settings, args: argparse.Namespace) -> _Contents:
 
     fetched = fetch(tasks, config, quiet=args.quiet)
     print_commits(fetched.commits)
+    if not args.quiet:
+        print_not_offered(fetched.plans)
     installs = []
     # The requirements files of a wheelhouse leave no choice.
     offered = AllReleases(FetchedPlans() if args.format == "wheelhouse" else fetched)
@@ -428,6 +433,10 @@ def _gather(config: Settings, args: argparse.Namespace) -> _Contents:
     )
 
 
+def _asks_for_packages(task: InstallTask) -> bool:
+    return bool(task.needs.has_packages or task.needs.concerns or task.recordings)
+
+
 def _warn_of_excluded(names: Sequence[str], installs: Sequence[TaskResult]) -> None:
     needed = set(SEEDS).union(*(left_out(each.task, each.plan) for each in installs))
     if excluded := [name for name in names if name in needed]:
@@ -445,24 +454,6 @@ def _mention_yanked(plan: Plan) -> None:
                 reasons[f"{package.name} {package.version}"] = file.yanked or "no reason is given"
     for release, reason in sorted(reasons.items()):
         sys.stderr.write(printable(f"note: it has the yanked release {release}: {reason}") + "\n")
-
-
-def _mention_unread(files: Sequence[UnreadFile]) -> None:
-    """Name the files of tox and the like in one note, for a wheelhouse."""
-    if files:
-        names = printable(short_list(list(dict.fromkeys(map(_unread_part, files)))))
-        sys.stderr.write(
-            f"note: packages for these files are not included: {names}. The install commands below"
-            " do not need them; to add some, see"
-            " docs/manual/offline.md#fetch-what-tox-and-other-programs-need\n"
-        )
-
-
-def _unread_part(file: UnreadFile) -> str:
-    # The dependencies in these files have been read.
-    if file.path.name in {"pyproject.toml", "setup.cfg"}:
-        return f"the settings of {file.kind.program} in {file.path}"
-    return str(file.path)
 
 
 def _mention_different_pythons(tasks: Sequence[InstallTask]) -> None:

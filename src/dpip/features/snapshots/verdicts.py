@@ -203,7 +203,7 @@ def _advice_to_build(
     tasks: Sequence[InstallTask], places: Sequence[Path], request: PrefetchRequest
 ) -> str:
     requirements = [task.project.requirement for task in tasks if task.project.requirement]
-    command = build_command(places, request.pythons, requirements)
+    command = build_command(places, request.pythons, requirements, request.selection)
     advice = f"`{command}` finds out, by running their code; then run this again"
     if request.excluded:
         advice += ". It also installs what you have left out, so go on even if it fails"

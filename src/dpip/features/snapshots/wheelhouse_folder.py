@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 import hashlib
 import os
+import re
 import shutil
 import stat
 from typing import TYPE_CHECKING
@@ -38,6 +39,12 @@ if TYPE_CHECKING:
 _STAGING = ".dpip-wheelhouse.new"
 _LOCK = f"{_STAGING}.lock"
 _CHUNK = 2**20
+_CLUTTER = re.compile(
+    r"\.DS_Store|\._.*|\.Spotlight-V100|\.Trashes|\.Trash-\d+|\.fseventsd|\.TemporaryItems"
+    r"|(?i:thumbs\.db|desktop\.ini|\$recycle\.bin)|System Volume Information|lost\+found"
+    r"|\.directory|\.keep|\.gitkeep|\.gitignore|\.gitattributes|\.git|\.hg|\.hgignore|\.svn"
+)
+"""What desktops, file systems and version control leave in folders. It stays where it is."""
 
 
 def check_folder(folder: Path) -> list[Path]:
@@ -166,8 +173,10 @@ def _move_in(staging: Path, folder: Path, old: list[Path]) -> None:
 
 
 def _files_below(folder: Path) -> Iterator[Path]:
-    """Yield all that is not a real folder, except the lock and what a run has left half written."""
+    """Yield all that is not a real folder, except clutter, the lock and what is half written."""
     for path in sorted(folder.iterdir()):
+        if _CLUTTER.fullmatch(path.name):
+            continue
         if path.name.startswith(_LOCK) and stat.S_ISREG(path.lstat().st_mode):
             continue
         if path.is_symlink() or not path.is_dir():

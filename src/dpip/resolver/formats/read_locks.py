@@ -3,7 +3,7 @@
 The formats agree on names, versions and hashes, but not on what an environment needs: pylock.toml,
 pdm.lock, Pipfile.lock and recent versions of poetry.lock give each package a marker. uv.lock has a
 graph of dependencies with markers, which is followed here. All extras and groups are included,
-except in `Lock.production`.
+unless the caller names the `Parts` that it wants.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from msgspec.structs import replace
 
+from dpip.base.files import toml
 from dpip.base.http.urls import path_of
 from dpip.resolver.formats.lock_parser import (
     REMOTE,
@@ -42,7 +43,7 @@ from dpip.resolver.formats.lock_parser import (
 from dpip.resolver.markers import parser
 from dpip.resolver.markers.parser import InvalidMarker, check_strings
 from dpip.resolver.names import normalize
-from dpip.tools.files import table
+from dpip.tools.files import array, table
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Hashable, Iterable, Iterator, Sequence, Set
@@ -54,6 +55,15 @@ MAX_ALTERNATIVES = 32
 MAX_CHOICES = 256
 """Limit of the combinations of extras with which one marker is tried, the smallest first."""
 _MarkedPackage = PylockPackage | PoetryPackage | PdmPackage | PipenvPackage
+
+
+class Parts(msgspec.Struct, frozen=True):
+    """What is installed of a project besides its plain dependencies. All names are normalized."""
+
+    members: tuple[str, ...] = ()
+    """Of a uv workspace. The default is its root, or all members if the root is no project."""
+    extras: frozenset[str] = frozenset()
+    groups: frozenset[str] = frozenset()
 
 
 class Lock(msgspec.Struct, frozen=True):
@@ -76,6 +86,8 @@ class Lock(msgspec.Struct, frozen=True):
     that exclude each other, by its name. Of uv.lock and poetry.lock only."""
     production: tuple[LockedPackage, ...] | None = None
     """What is needed without extras and groups. None if there are none, or the lock cannot tell."""
+    unselected: tuple[str, ...] = ()
+    """Those of the `folders` that the wanted `Parts` do not need."""
 
     @property
     def source_archives(self) -> list[str]:
@@ -94,6 +106,8 @@ def read(
     target: Target | None,
     project: dict[str, Any] | None = None,
     members: Collection[str] = (),
+    *,
+    parts: Parts | None = None,
 ) -> Lock:
     """Read a lock file, whose name says its format (`is_lock`). Raises BadLockFile.
 
@@ -105,18 +119,23 @@ def read(
             the project itself requires.
         members: The names of those members of a uv workspace that `Lock.production` is for. The
             default is its root.
+        parts: What to install of a project of uv, poetry or pdm; None for everything.
     """
     document = parse(filename, text)
     if isinstance(document, UvLock) and document.version != 1:
         raise BadLockFile(f"{filename} is invalid: unknown version {document.version}")
+    if not (isinstance(document, UvLock | PipenvLock) or document.packages or toml.parse(text)):
+        raise BadLockFile(f"{filename} is invalid: it is empty")
     try:
         if isinstance(document, UvLock):
             lock = _follow_graph(document, target)
         else:
             lock = _select_by_markers(document, target, project or {})
-        if target is not None and (repeated := _repeated(lock.packages)):
+        if parts is not None:
+            lock = _narrowed(lock, _needed_for(parts, document, target, project or {}))
+        elif target is not None and (repeated := _repeated(lock.packages)):
             lock = replace(lock, alternatives=dict(_alternatives(document, target, repeated)))
-        if target is not None:
+        if target is not None and parts is None:
             production = _production(document, lock, target, project or {}, members)
             lock = replace(lock, production=production)
     except InvalidMarker as error:
@@ -253,80 +272,135 @@ def _production(
     members: Collection[str],
 ) -> tuple[LockedPackage, ...] | None:
     """Return `Lock.production`, which is a part of the packages of `lock`."""
-    needed: Iterable[UvPackage | _MarkedPackage]
     match document:
         case UvLock():
             local = [each for each in document.packages if each.source.folder is not None]
             has_parts = any(each.optional_dependencies or each.dev_dependencies for each in local)
             has_parts |= bool(document.manifest.dependency_groups)
-            needed = _production_of_uv(document, local, target, members)
         case Pylock():
             has_parts = bool(document.extras or document.dependency_groups)
-            optional = {part for each in document.packages for part in _parts_in(each.marker)}
-            optional -= set(map(_group, document.default_groups))
-            needed = [each for each in document.packages if _applies(each.marker, target, optional)]
         case PoetryLock():
-            needed = _production_of_poetry(document, target, project)
-            has_parts = len(_production_of_poetry(document, None, project)) < len(document.packages)
+            has_parts = len(_needed_for(Parts(), document, None, project)) < len(document.packages)
             # A group may have only packages that the project needs anyway.
             has_parts |= any(set(each.groups) - {"main"} for each in document.packages)
         case PdmLock():
             has_parts = any(set(each.groups) - {"default"} for each in document.packages)
-            needed = [each for each in document.packages if "default" in each.groups]
         case PipenvLock():
             has_parts = any(each.category != "default" for each in document.packages)
-            needed = [each for each in document.packages if each.category == "default"]
     if not has_parts:
         return None
-    chosen = {each.locked() for each in needed}
-    return tuple(each for each in lock.packages if each in chosen and not _is_local(each))
+    needed = _needed_for(Parts(tuple(members)), document, target, project)
+    return tuple(filterfalse(_is_local, _narrowed(lock, needed).packages))
 
 
-def _production_of_uv(
-    lock: UvLock, local: list[UvPackage], target: Target, members: Collection[str]
-) -> list[UvPackage]:
-    """Return what `uv sync --no-default-groups` installs."""
-    roots = [each for each in local if each.source.folder == "."]
-    if members:
-        roots = [each for each in local if each.name in members]
-    elif not roots:
+def _narrowed(lock: Lock, needed: Sequence[UvPackage | _MarkedPackage]) -> Lock:
+    """Return a lock with only some of its packages and local projects."""
+    chosen = {package.locked() for package in needed}
+    folders = {x.source.folder if isinstance(x, UvPackage) else x.folder() for x in needed}
+    return replace(
+        lock,
+        packages=tuple(filter(chosen.__contains__, lock.packages)),
+        unselected=tuple(filterfalse(folders.__contains__, lock.folders)),
+    )
+
+
+def _needed_for(
+    parts: Parts, document: AnyLock, target: Target | None, project: dict[str, Any]
+) -> Sequence[UvPackage | _MarkedPackage]:
+    """Return the packages of some parts. Those for other targets may be among them."""
+    match document:
+        case UvLock():
+            return _needed_by_uv(parts, document, target)
+        case Pylock():
+            optional = {part for each in document.packages for part in _parts_in(each.marker)}
+            optional -= set(map(_group, document.default_groups))
+            return [each for each in document.packages if _applies(each.marker, target, optional)]
+        case PoetryLock() if any(package.groups for package in document.packages):
+            return [x for x in document.packages if _is_needed_by_poetry(parts, x, target)]
+        case PoetryLock():
+            return _needed_by_old_poetry(parts, document, project)
+        case PdmLock():
+            # pdm takes extras for groups. Its oldest lock files name the groups of no package.
+            wanted = {"default", *parts.groups, *parts.extras}
+            return [
+                package
+                for package in document.packages
+                if not package.groups or wanted.intersection(map(normalize, package.groups))
+            ]
+        case PipenvLock():
+            return [each for each in document.packages if each.category == "default"]
+
+
+def _needed_by_uv(parts: Parts, lock: UvLock, target: Target | None) -> list[UvPackage]:
+    """Return what `uv sync` installs. Raises BadLockFile if the parts exclude each other."""
+    local = [package for package in lock.packages if package.source.folder is not None]
+    installed = root = [package for package in local if package.source.folder == "."]
+    if parts.members:
+        installed = [package for package in local if package.name in parts.members]
+    elif not root:
         # The root of the workspace is no project.
-        roots = [each for each in local if each.name in lock.manifest.members]
-    wanted = [UvDependency(each.name, each.version, each.source) for each in roots]
-    omitted = {item.in_markers for each in lock.conflicts for item in each}
+        installed = [package for package in local if package.name in lock.manifest.members]
+    wanted = [UvDependency(x.name, x.version, x.source, sorted(parts.extras)) for x in installed]
+    enabled = set()
+    for group in parts.groups:
+        owners = [package for package in installed if group in package.dev_dependencies]
+        # The group of the named members takes the place of the root's.
+        if not (parts.members and owners == installed):
+            owners += root
+            wanted += lock.manifest.dependency_groups.get(group, ())
+        for owner in owners:
+            wanted += owner.dev_dependencies.get(group, ())
+            enabled.add(UvConflict(owner.name, group=group))
+    if lock.conflicts:
+        # A group or an extra may turn on another extra, as with `app[cpu]`.
+        found = _reached_extras(lock, wanted, target, None)
+        enabled.update(UvConflict(package.name, extra) for package, extra in found)
+    for conflict in lock.conflicts:
+        if len(both := [item.extra or item.group for item in conflict if item in enabled]) > 1:
+            raise BadLockFile(f"{' and '.join(both)} exclude each other; choose one of them")
+    omitted = {x.in_markers for conflict in lock.conflicts for x in conflict if x not in enabled}
     return list(_reached(lock, wanted, target, omitted).values())
 
 
-def _production_of_poetry(
-    lock: PoetryLock, target: Target | None, project: dict[str, Any]
-) -> list[PoetryPackage]:
-    """Return what `poetry install --only main` installs."""
-    if not any(each.groups for each in lock.packages):
-        return _production_of_old_poetry(lock, project)
-    needed = []
-    for package in lock.packages:
+def _is_needed_by_poetry(parts: Parts, package: PoetryPackage, target: Target | None) -> bool:
+    """Return whether `poetry install` takes a package of a lock file that names its groups."""
+    for group in package.groups:
         marker = package.markers
         if not isinstance(marker, str):
-            marker = marker.get("main", "")
-        is_in_main = "main" in package.groups and not package.optional
-        if is_in_main and _applies(marker, target, _parts_in(marker)):
-            needed.append(package)
-    return needed
+            marker = marker.get(group, "")
+        is_wanted = normalize(group) in parts.groups
+        if group == "main":
+            is_wanted = bool(parts.extras) or not package.optional
+        if is_wanted and _applies(marker, target, set(_parts_in(marker)) - parts.extras):
+            return True
+    return False
 
 
-def _production_of_old_poetry(lock: PoetryLock, project: dict[str, Any]) -> list[PoetryPackage]:
-    """Follow the main dependencies of a project. Before version 2, poetry wrote no groups."""
-    main = table(project, "tool", "poetry", "dependencies")
+def _needed_by_old_poetry(
+    parts: Parts, lock: PoetryLock, project: dict[str, Any]
+) -> list[PoetryPackage]:
+    """Follow the dependencies of a project. Before version 2, poetry wrote no groups."""
+    settings = table(project, "tool", "poetry")
+    main = table(settings, "dependencies")
     if not main:
         return lock.packages
+    waiting = [name for name in main if not table(main, name).get("optional")]
+    for extra in table(settings, "extras"):
+        if normalize(extra) in parts.extras:
+            waiting += map(str, array(table(settings, "extras"), extra))
+    for group in table(settings, "group"):
+        if normalize(group) in parts.groups:
+            waiting += table(settings, "group", group, "dependencies")
+    if "dev" in parts.groups:
+        waiting += table(settings, "dev-dependencies")
     requires: dict[str, list[str]] = {}
     for package in lock.packages:
         requires.setdefault(normalize(package.name), []).extend(package.dependencies)
-    waiting = [name for name in main if not table(main, name).get("optional")]
     while waiting:
         waiting += requires.pop(normalize(waiting.pop()), [])
     # What is left in `requires` was not reached.
-    return [x for x in lock.packages if normalize(x.name) not in requires and not x.optional]
+    reached = (package for package in lock.packages if normalize(package.name) not in requires)
+    return [package for package in reached if parts.extras or not package.optional]
 
 
 def _reached(
@@ -336,10 +410,19 @@ def _reached(
     omitted: Collection[str] | None,
 ) -> dict[Hashable, UvPackage]:
     """Return the packages that some dependencies lead to, by their keys."""
+    return {package.key: package for package, _ in _reached_extras(lock, roots, target, omitted)}
+
+
+def _reached_extras(
+    lock: UvLock,
+    roots: Iterable[UvDependency],
+    target: Target | None,
+    omitted: Collection[str] | None,
+) -> Iterator[tuple[UvPackage, str]]:
+    """Yield each package that some dependencies lead to: with "", and with each wanted extra."""
     by_name: dict[str, list[UvPackage]] = {}
     for package in lock.packages:
         by_name.setdefault(package.name, []).append(package)
-    needed: dict[Hashable, UvPackage] = {}
     seen: set[tuple[Hashable, str]] = set()
     waiting = list(roots)
     conflicts = [{item.in_markers for item in each} for each in lock.conflicts[:MAX_ALTERNATIVES]]
@@ -356,14 +439,13 @@ def _reached(
             is_ambiguous = not wanted.version and len(by_name[wanted.name]) > 1
             if is_ambiguous and not any(map(applies, package.resolution_markers or [""])):
                 continue
-            needed[package.key] = package
             for extra in ("", *wanted.extra, *wanted.extras):
                 is_omitted = extra and UvConflict(package.name, extra).in_markers in (omitted or ())
                 if (key := (package.key, extra)) not in seen and not is_omitted:
                     seen.add(key)
+                    yield package, extra
                     more = package.optional_dependencies.get(extra, [])
                     waiting += more if extra else package.dependencies
-    return needed
 
 
 def _follow_graph(
@@ -389,8 +471,17 @@ def _follow_graph(
         tuple(folder for each in local if (folder := each.source.folder) is not None),
         tuple(each.locked() for each in lock.packages if each.key not in needed),
         tuple(each.source.virtual for each in local if each.source.virtual is not None),
-        extras=frozenset(pair for each in local for pair in each.metadata.extras()),
+        extras=frozenset(pair for package in local for pair in _asked_extras(package)),
     )
+
+
+def _asked_extras(project: UvPackage) -> Iterator[tuple[str, str]]:
+    """Yield the (package, extra) pairs that a local project has asked for."""
+    # The graph lacks an extra without dependencies, and a lock file need not have the metadata.
+    yield from project.metadata.extras()
+    groups = (*project.optional_dependencies.values(), *project.dev_dependencies.values())
+    for edges in (project.dependencies, *groups):
+        yield from ((edge.name, extra) for edge in edges for extra in edge.extra)
 
 
 def _select_by_markers(

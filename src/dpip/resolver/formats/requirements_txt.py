@@ -145,6 +145,8 @@ class Inputs(msgspec.Struct):
     """uv's `index-strategy`; None if it is not set."""
     ignored: list[str] = []
     """Like `warnings`, for settings with which the project's tool would choose other packages."""
+    setting_keys: dict[str, str] = {}
+    """The key that a line of `ignored` or `warnings` is about, if it is about a single one."""
     index_warnings: list[str] = []
     """Like `warnings`, about indexes. Prefetch has the rules of each tool, and ignores these."""
     resolution: Resolution = "highest"

@@ -19,7 +19,7 @@ from dpip.features.prefetch.reading import search
 from dpip.features.prefetch.reading.files import RemoteIncludes
 from dpip.features.prefetch.reading.needs import LocalProject, Needs
 from dpip.features.prefetch.reading.project import needs_of
-from dpip.features.prefetch.reading.pythons import Pythons
+from dpip.features.prefetch.reading.pythons import Pythons, whole_version
 from dpip.features.prefetch.running.trial_settings import needs_uv_pip
 from dpip.projects.build_needs import build_needs
 from dpip.resolver.markers.environment import target
@@ -31,7 +31,8 @@ IMPORT = "from setuptools import setup\n"
 
 @pytest.fixture(autouse=True)
 def one_python(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("PATH", str(Path(sys.executable).parent))
+    # uv would skip the folder of a virtual environment.
+    monkeypatch.setenv("PATH", str(Path(sys.executable).resolve().parent))
     for name in ("VIRTUAL_ENV", "CONDA_PREFIX"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("UV_PYTHON_INSTALL_DIR", os.devnull)
@@ -382,6 +383,46 @@ def test_uv_takes_a_python_of_any_name_from_the_first_folder_of_path(
     assert list(found) == expected
 
 
+@pytest.mark.process
+@pytest.mark.skipif(os.name == "nt", reason="the Pythons are shell scripts")
+@pytest.mark.parametrize(
+    ("files", "variables", "expected", "is_installed"),
+    [
+        ({}, {}, "3.20.1", True),
+        ({"app/.python-version": "3.22"}, {}, "3.22", False),
+        ({"app/pyproject.toml": LOWER_BOUND.format("3.22")}, {}, "3.22", False),
+        ({}, {"UV_PYTHON": "3.22"}, "3.22", False),
+        (
+            {"app/pyproject.toml": LOWER_BOUND.format("3.19")},
+            {"UV_MANAGED_PYTHON": "1"},
+            "3.19",
+            False,
+        ),
+        ({"settings/uv/.python-version": "3.21"}, {}, "3.21", True),
+    ],
+)
+def test_uv_takes_no_virtual_environment_on_path(
+    tmp_path: Path,
+    files: dict[str, str],
+    variables: dict[str, str],
+    expected: str,
+    *,
+    is_installed: bool,
+) -> None:
+    fake_python(tmp_path / "tools/bin/python3", "3.22.3")
+    fake_python(tmp_path / "bin/python3", "3.20.1")
+    fake_python(tmp_path / "bin/python3.21", "3.21.2")
+    for name, text in {"tools/pyvenv.cfg": "", **files}.items():
+        write(tmp_path / name, text)
+    environ = dict.fromkeys(
+        ("XDG_CONFIG_HOME", "UV_PYTHON_INSTALL_DIR"), str(tmp_path / "settings")
+    )
+    environ["PATH"] = os.pathsep.join([str(tmp_path / "tools/bin"), str(tmp_path / "bin")])
+    pythons, path, uv = Pythons(environ | variables), tmp_path / "app/uv.lock", package_tool(["uv"])
+    assert list(pythons.candidates(path, uv)) == [expected]
+    assert pythons.is_installed(whole_version(expected), path, uv) == is_installed
+
+
 def test_uv_prefers_the_python_that_it_has_installed(tmp_path: Path) -> None:
     for version in ("3.9.1", "3.21.0"):
         write(tmp_path / f"cpython-{version}-linux-x86_64-gnu/bin/python3")
@@ -447,6 +488,9 @@ OF_PDM = """[project]\nname = "app"\nrequires-python = ">=3.9"
 [dependency-groups]\nDev_X = []\n[tool.pdm.dev-dependencies]\nlint = []"""
 PDM_HASH = "sha256:0c4911f0e31949cf5dae978b9af4411b81d94293cde0cf55bdabb9d16de542f4"
 HASHED = {"pdm.lock": f"metadata.content_hash = '{PDM_HASH}'\n{PDM_LOCK}"}
+INDEX = "[[index]]\nurl = 'https://index.example/simple'\n"
+FEWEST = {"uv.toml": "fork-strategy = 'fewest'"}
+OF_POETRY = {"poetry.lock": PDM_LOCK, "pyproject.toml": "[tool.poetry]\npackage-mode = false"}
 FLAT = "[[tool.uv.index]]\nurl = 'https://links.example/'\nformat = 'flat'\n"
 
 
@@ -467,6 +511,25 @@ FLAT = "[[tool.uv.index]]\nurl = 'https://links.example/'\nformat = 'flat'\n"
         (WITH_EXTRA | {"uv.lock": UV_LOCK_WITH_EXTRA}, "", ""),
         (WITH_EXTRA | {"pdm.lock": PDM_LOCK}, "", "the lock file lacks web[fast-io]"),
         (WITH_EXTRA | {"pdm.lock": f'{PDM_LOCK}extras = ["Fast_IO"]'}, "", ""),
+        (LOCKED | {"uv.toml": "torch-backend = 'cpu'"}, "", ""),
+        (LOCKED, "UV_TORCH_BACKEND", ""),
+        ({"pyproject.toml": APP}, "UV_TORCH_BACKEND", "is not taken into account"),
+        (LOCKED | {"uv.toml": "dependency-metadata = [{name = 'web'}]"}, "", ""),
+        (LOCKED | {"uv.toml": f"{INDEX}ignore-error-codes = [403]"}, "", ""),
+        (
+            LOCKED | FEWEST,
+            "",
+            "fork-strategy is fewest, but was requires-python when it was locked",
+        ),
+        (LOCKED | FEWEST | {"uv.lock": f"{UV_LOCK}[options]\nfork-strategy = 'fewest'"}, "", ""),
+        (LOCKED | {"uv.toml": "upgrade = true"}, "", "upgrade is ignored"),
+        (
+            WITH_EXTRA | {"uv.lock": UV_LOCK.replace('"web" }', '"web", extra = ["fast-io"] }')},
+            "",
+            "",
+        ),
+        (OF_POETRY | {"poetry.toml": "solver.min-release-age = 7"}, "", ""),
+        (OF_POETRY, "POETRY_SOLVER_MIN_RELEASE_AGE", ""),
         (LOCKED | {"uv.toml": "new-key = true"}, "", "new-key is ignored"),
         (LOCKED | {".python-version": "3.98"}, "", "Python 3.98 is not installed"),
         (LOCKED | {".python-version": "3.98"} | OLD_VENV, "", "Python 3.98 is not installed"),
@@ -485,7 +548,7 @@ FLAT = "[[tool.uv.index]]\nurl = 'https://links.example/'\nformat = 'flat'\n"
             "the lock file lacks yak",
         ),
         (
-            {"poetry.lock": "", "poetry.toml": "installer.no-binary = ':all:'"}
+            {"poetry.lock": "[metadata]", "poetry.toml": "installer.no-binary = ':all:'"}
             | {"pyproject.toml": backend("poetry.core.masonry.api", "poetry-core")},
             "",
             "poetry.toml is not taken into account",

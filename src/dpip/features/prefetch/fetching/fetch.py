@@ -82,6 +82,12 @@ def print_commits(commits: Iterable[RecordedCommit]) -> None:
     sys.stderr.writelines(f"{line}\n" for line in dict.fromkeys(lines))
 
 
+def print_not_offered(plans: Iterable[Plan]) -> None:
+    """Say on standard error what build backends may ask for in vain."""
+    if names := ", ".join(sorted({name for plan in plans for name in plan.not_offered})):
+        sys.stderr.write(f"note: a build may ask for {names}, which your index does not offer\n")
+
+
 def fetch(
     tasks: Sequence[InstallTask], settings: Settings, *, quiet: bool, for_this_home: bool = False
 ) -> FetchedPlans:

@@ -57,4 +57,5 @@ def _key(task: InstallTask) -> str:
     text = repr((task.project.path.resolve(), task.python, platform)) + task.project.requirement
     if task.needs.installer is Installer.UV_PIP_TOO:
         text += " uv pip"  # The file has another task, whose files must stay too.
+    text += "".join(f" {words}" for words in task.chosen_parts)
     return f"trial-{hashlib.sha256(text.encode()).hexdigest()}"

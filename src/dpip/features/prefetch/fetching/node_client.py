@@ -71,8 +71,8 @@ class PrefetchClient:
         self._node = node
         self.relay = relay
         self._credentials = credentials
-        self._reading = Progress("resolving", quiet=quiet)
-        self._loading = Progress("downloading", unit="B", quiet=quiet)
+        self._reading = Progress("resolving", quiet=quiet, in_logs=True)
+        self._loading = Progress("downloading", unit="B", quiet=quiet, in_logs=True)
         self._patience = Patience()
         self._resolvers: dict[tuple[object, ...], Resolver] = {}
         self._as_written: dict[str, str] = {}

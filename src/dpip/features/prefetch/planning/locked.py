@@ -17,6 +17,7 @@ from dpip.features.prefetch import platforms
 from dpip.features.prefetch.concerns import Concern, ConcernKind, missing
 from dpip.features.prefetch.planning.plan import PackageSet, Plan, PlannedPackage, by_filename
 from dpip.features.prefetch.planning.view import order_for_locked
+from dpip.features.prefetch.reading.advice import advice_to_upgrade
 from dpip.features.prefetch.reading.pythons import without_stand_ins
 from dpip.features.prefetch.stored.index import project_for_hash
 from dpip.features.prefetch.stored.offered import IndexOrder
@@ -25,6 +26,7 @@ from dpip.projects.without_builds import not_fetched
 from dpip.resolver.inputs import PROJECT_FILE, fragment
 from dpip.resolver.search.facts import ProjectPage, UnavailableFact
 from dpip.resolver.stored import linked_project, locked_files, locked_request
+from dpip.simple.filenames import parse_version
 from dpip.simple.model import File
 from dpip.tools.uv import UV
 
@@ -156,7 +158,7 @@ def _plan_listed(
         return plan + _lacking(package, page.detail)
     if lacking and view.is_offline:
         return plan + _lacking(package, f"{lacking[0].filename} is not stored")
-    why = _why_no_file(view, package, task)
+    why = _why_no_file(view, package, page, task)
     if not offered and view.why_withheld(package.name):
         # A package without files would be checked against the same rules once more.
         return _lacking(package, why)
@@ -170,15 +172,28 @@ def _plan_listed(
     )
 
 
-def _why_no_file(view: IndexView, package: LockedPackage, task: InstallTask) -> str:
+def _has_release(page: ProjectPage, package: LockedPackage) -> bool:
+    """Return whether a page lists a locked version. The lock file may have no version at all."""
+    version = parse_version(package.version)
+    return version is None or version in map(parse_version, page.versions)
+
+
+def _why_no_file(
+    view: IndexView, package: LockedPackage, page: ProjectPage, task: InstallTask
+) -> str:
     """Return why the page of a locked package has no file that an installer would choose."""
     python = without_stand_ins(task.target.python, task.target)
     if why := view.why_withheld(package.name):
         return f"no such file is offered for Python {python}; {why}"
-    reason = f"the index has no file that matches the lock file and suits Python {python}"
-    if index := index_root(package.index):
-        reason += f"; the lock file names {index}"
-    return reason
+    index = index_root(package.index)
+    of_index = f"; the lock file names {index}" if index else ""
+    if _has_release(page, package):
+        reason = f"the index has no file that matches the lock file and suits Python {python}"
+        return reason + of_index
+    if view.is_offline:
+        return "it is not stored"  # The stored page may be older than the release.
+    remedy = advice_to_upgrade(task.project.path, package.name)
+    return f"the release is deleted, or was never on this index{of_index}; {remedy}"
 
 
 def _page_of_lock(package: LockedPackage) -> ProjectPage | None:

@@ -68,6 +68,8 @@ class Plan:
     """The names for which the tool will ask its indexes."""
     left_out: tuple[str, ...] = ()
     """The excluded names that a resolved package or a requirement has asked for."""
+    not_offered: tuple[str, ...] = ()
+    """What a build backend may ask for, but no index has."""
     proved_by: str = ""
     """The command of a trial install that has succeeded without the network."""
     on_team_node: tuple[str, ...] = ()
@@ -88,6 +90,7 @@ class Plan:
             builds=_united(each.builds for each in parts),
             looked_up=_united(each.looked_up for each in parts),
             left_out=_united(each.left_out for each in parts),
+            not_offered=_united(each.not_offered for each in parts),
             proved_by=max((each.proved_by for each in parts), default=""),
         )
 

@@ -24,7 +24,12 @@ from dpip.features.prefetch.planning.view import order_for_solving
 from dpip.features.prefetch.reading.pythons import shown_path
 from dpip.features.prefetch.stored.index import OWN
 from dpip.features.prefetch.stored.offered import OfferedPackages
-from dpip.projects.build_needs import build_files_in_archive, build_needs
+from dpip.projects.build_needs import (
+    KNOWN_REQUIREMENTS,
+    build_files_in_archive,
+    build_needs,
+    is_plugin,
+)
 from dpip.projects.indexes import project_indexes
 from dpip.projects.lookup import tool_of
 from dpip.resolver.stored import static_metadata
@@ -32,7 +37,7 @@ from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterable, Iterator, Mapping
 
     from dpip.features.prefetch.concerns import Concern
     from dpip.features.prefetch.planning.plan import PlannedPackage
@@ -118,18 +123,41 @@ class Planner:
         if requirements.task.needs.lock.packages:
             locked.update(plan.packages)
         opened: set[PlannedPackage] = set()
-        planned: set[BuildNeeds] = set()
+        planned: dict[BuildNeeds, Plan] = {}
         while True:
             for package in plan.packages:
                 if package not in opened:
                     opened.add(package)
                     for file in self._stored_sources(package):
                         plan += self._build_of(package, file, is_locked=package in locked)
+                        plan = plan.with_concerns(requirements.task.needs.concerns_of_builds)
             waiting = [build for build in plan.builds if build not in planned]
             if not waiting:
-                return plan
-            planned.update(waiting)
-            plan += Plan.sum(map(requirements.plan_build, waiting))
+                return self._without_harmless_builds(plan, planned)
+            planned |= {build: requirements.plan_build(build) for build in waiting}
+            plan += Plan.sum(planned[build] for build in waiting)
+
+    def _without_harmless_builds(self, plan: Plan, planned: Mapping[BuildNeeds, Plan]) -> Plan:
+        """Drop the doubts about build requirements whose wheels show that nothing runs them."""
+        harmless = {
+            build
+            for build, environment in planned.items()
+            if build.plugin_groups
+            and not any(self._may_be_plugin(package, build) for package in environment.packages)
+        }
+        return replace(plan, concerns=tuple(x for x in plan.concerns if x.build not in harmless))
+
+    def _may_be_plugin(self, package: PlannedPackage, build: BuildNeeds) -> bool:
+        if package.name in KNOWN_REQUIREMENTS:
+            return False
+        file = next(iter(by_filename(package.files)), None)
+        if file is None or file.kind != "wheel" or self._stored.missing([file]):
+            return True
+        try:
+            with self._stored.for_file(file).opened(file) as path:
+                return is_plugin(path, build)
+        except DpipError:
+            return True
 
     def _stored_sources(self, package: PlannedPackage) -> list[CandidateFile]:
         sources = {file for file in package.files if file.kind == "sdist"}
@@ -142,7 +170,8 @@ class Planner:
             with place.opened(file) as path:
                 build = build_needs(build_files_in_archive(path, name), name, sourced=None)
                 doubt = build.doubt
-                if not (doubt or is_locked) and static_metadata(path, name) is None:
+                is_in_doubt = doubt and not build.plugin_groups
+                if not (is_in_doubt or is_locked) and static_metadata(path, name) is None:
                     doubt = f"the dependencies of {name} are known only after a build"
         except DpipError as error:
             return Plan(concerns=(unsolved(error.message),))
@@ -153,7 +182,9 @@ class Planner:
             )
         if not doubt:
             return Plan(builds=(build,))
-        concern = unbuilt(doubt, package.name, place.sha256_of(file))
+        concern = unbuilt(
+            doubt, package.name, place.sha256_of(file), build if doubt == build.doubt else None
+        )
         return Plan(builds=(build,), concerns=(concern,))
 
     def _store_answers(self, looked_up: Iterable[str], order: IndexOrder) -> None:

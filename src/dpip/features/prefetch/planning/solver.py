@@ -93,6 +93,10 @@ class ToolSolver:
                 return solution
         return unsolved(f"dpip has found no solution in {MAX_AMENDMENTS} attempts")
 
+    def is_absent(self, name: str, order: IndexOrder) -> bool:
+        """Return whether the indexes are known to lack a project."""
+        return self._view.is_absent(name, order)
+
     def _by_rule(
         self, request: ResolveRequest, order: IndexOrder, pip: PipRules
     ) -> Solution | Concern:

@@ -92,11 +92,17 @@ class RequirementsPlanner:
         return plan.with_concerns([*_about_hashes(wanted, pins), *of_uv_pip])
 
     def plan_build(self, build: BuildNeeds) -> Plan:
-        """Plan the environment of a build."""
+        """Plan the environment of a build. What its backend only may ask for need not exist."""
         limits, target = self.task.needs.limits, self.task.target
         request = limits.build_request(build, target)
         from_git = tuple(each for each in build.repositories if target.matches(each.marker))
-        plan = self._resolve(InstallRequest(request, from_git)).plan
+        resolved = self._resolve(InstallRequest(request, from_git))
+        optional = () if resolved.is_solved else sorted(build.optional)
+        if absent := tuple(name for name in optional if self.solver.is_absent(name, self.order)):
+            required = tuple(x for x in request.requirements if x.requirement.name not in absent)
+            request = structs.replace(request, requirements=required)
+            resolved = self._resolve(InstallRequest(request, from_git))
+        plan = replace(resolved.plan, not_offered=absent)
         if limits.inherited_constraints:
             # The version of pip that will install is not known, so both kinds get their files.
             constraints = (*request.constraints, *limits.inherited_constraints)

@@ -10,7 +10,7 @@ from dpip.base.http.urls import index_root
 from dpip.features.prefetch.reading.needs import Installer, Needs
 from dpip.features.prefetch.stored.index import OWN
 from dpip.features.prefetch.stored.offered import IndexOrder, OfferedPackages
-from dpip.resolver.stored import archive_at, solve_stored
+from dpip.resolver.stored import archive_at, is_file_of, solve_stored
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -37,6 +37,21 @@ class IndexView:
     def stored_page(self, name: str, order: IndexOrder) -> ProjectPage | UnavailableFact:
         """Return the same as it was last seen."""
         return OfferedPackages(self.stored, order).on_indexes(name, only_stored=False)
+
+    def is_absent(self, name: str, order: IndexOrder) -> bool:
+        """Return whether all places of an order are known to lack a project."""
+        linked = (file for url in order.link_pages for file in self.stored.urls.links_on(url) or ())
+        if any(is_file_of(file.filename, name) for file in linked):
+            return False
+        if order.has_only_links:
+            return True
+        self.page(name, order)
+        self.wait_for_pages()
+        places = OfferedPackages(self.stored, order).asked_for(name)
+        return not any(
+            place.has_page(name) or self.stored.unanswered(index, [name])
+            for index, place in places.items()
+        )
 
     def with_locked_hashes(
         self, page: ProjectPage, _order: IndexOrder, _request: ResolveRequest, /

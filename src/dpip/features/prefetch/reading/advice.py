@@ -7,11 +7,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.secrets.url_secrets import hide_secrets
-from dpip.projects.lookup import tool_of
+from dpip.projects.lookup import project_tool, tool_of
 from dpip.projects.uv import script_of
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
+
+    from dpip.projects.model import Selection
 
 
 def advice_to_lock(path: Path) -> str:
@@ -24,8 +26,20 @@ def advice_to_lock(path: Path) -> str:
     return f"run `{name} lock` in {path.parent}"
 
 
+def advice_to_upgrade(lock: Path, package: str) -> str:
+    """Return how to move a lock file to another release of a package."""
+    command = project_tool(lock).upgrade_command
+    if not command or script_of(lock):
+        return f"lock another release of {package}"
+    where = "" if lock.parent.resolve() == Path.cwd() else f" in {lock.parent}"
+    return f"run `{command} {package}`{where}"
+
+
 def build_command(
-    places: Sequence[Path], pythons: Iterable[str] = (), requirements: Iterable[str] = ()
+    places: Sequence[Path],
+    pythons: Iterable[str] = (),
+    requirements: Iterable[str] = (),
+    selection: Selection | None = None,
 ) -> str:
     """Return the command line that tries to install some projects, and values of `--with`."""
     words = ["dpip", "prefetch", "--build"]
@@ -34,4 +48,6 @@ def build_command(
     for option, values in (("--python", pythons), ("--with", requirements)):
         for value in dict.fromkeys(values):
             words += [option, hide_secrets(value)]
+    if selection:
+        words += selection.options()
     return shlex.join(words)

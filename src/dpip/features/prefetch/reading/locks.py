@@ -37,10 +37,12 @@ def needs_of_lock(local: LocalProject, project: UserProject, lock: Lock, target:
         # The folders keep the members of its workspace from being resolved by themselves.
         return with_indexes(Needs(Lock((), lock.folders), concerns=(concern,)), project)
 
+    # The tool compares the whole lock file with the project, whichever part it installs.
+    outdated = list(why_outdated(project, lock, target))
+    lock = project.chosen_lock or lock
     concerns = [
         unbuilt(f"the build of {name} may fetch more", name, name) for name in lock.source_archives
     ]
-    outdated = why_outdated(project, lock, target)
     concerns += (Concern(ConcernKind.OUTDATED_LOCK, x, advice_to_lock(path)) for x in outdated)
 
     computed = []
@@ -52,7 +54,12 @@ def needs_of_lock(local: LocalProject, project: UserProject, lock: Lock, target:
         command = local.build_command([minor(target.python)])
         concerns.append(uncertain(reason, f"run `{command}`, which runs its code"))
 
-    built = [path.parent / name for name in lock.folders if name not in lock.virtual]
+    # uv builds a project that it does not install, if only that shows whether the lock is current.
+    not_built = {*lock.virtual, *(() if computed else lock.unselected)}
+    built = [path.parent / name for name in lock.folders if name not in not_built]
+    of_builds = tuple(map(uncertain, project.not_understood.for_builds))
+    if built or lock.source_archives:
+        concerns += of_builds
     for folder in filterfalse(os.path.isdir, built):
         # As in an early layer of an image, which has only the files of the workspace's root.
         reason = f"the folder {folder} is missing, so its build requirements are unknown"
@@ -63,6 +70,7 @@ def needs_of_lock(local: LocalProject, project: UserProject, lock: Lock, target:
         lock,
         local_archives=tuple(path.parent / each for each in lock.local_paths),
         concerns=tuple(concerns),
+        concerns_of_builds=of_builds,
         has_computed_dependencies=bool(computed),
     )
     return with_builds(with_settings(needs, project), built, files)

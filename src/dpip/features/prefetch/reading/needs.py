@@ -8,24 +8,29 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from dpip import projects
 from dpip.base.secrets.url_secrets import bare_url, hide_secrets
 from dpip.features.prefetch.platforms import platform_of
 from dpip.features.prefetch.reading.advice import build_command
 from dpip.features.prefetch.reading.pythons import minor
 from dpip.features.prefetch.recordings import digest_of
-from dpip.projects.model import Indexes, index_roots
+from dpip.projects.lookup import tool_of
+from dpip.projects.model import Indexes, Selection, index_roots
 from dpip.projects.without_builds import Lock
 from dpip.resolver import ResolveRequest
 from dpip.resolver.inputs import FormatControl, ReleaseControl
+from dpip.tools import is_lock
+from dpip.tools.pip import PIP
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Iterable, Mapping, Sequence
 
     from dpip.base.git.sources import GitSource
     from dpip.base.http.credentials import Login
     from dpip.features.prefetch.concerns import Concern, ConcernKind
     from dpip.features.prefetch.recordings import RecordedFile, Recording
     from dpip.projects.build_needs import BuildNeeds
+    from dpip.projects.selection import Choice
     from dpip.resolver import UserRequirement
     from dpip.resolver.markers.environment import Target
     from dpip.resolver.search.facts import Requirement
@@ -48,6 +53,8 @@ class LocalProject:
     """Whether `path` is a folder, which stands for the commands that were recorded in it."""
     members: tuple[str, ...] = ()
     """If this is the uv.lock of a workspace, and only some members were asked for: their names."""
+    selection: Selection | None = None
+    """The groups, extras and members that the user wants; None for all."""
 
     @property
     def folder(self) -> Path:
@@ -61,11 +68,16 @@ class LocalProject:
         """A hash that is the same however the file was found."""
         return digest_of([str(self.folder.resolve()), self.path.name, self.requirement])
 
+    def install_commands(self, extras: Sequence[str] = ()) -> list[tuple[str, ...]]:
+        """Return the commands of its tool that install it, the plainest last."""
+        project = projects.read(self.path, members=self.members, selection=self.selection)
+        return project.install_commands(extras)
+
     def build_command(self, pythons: Iterable[str]) -> str:
         """Return the command line that tries to install it."""
         if self.requirement:
             return build_command((), pythons, [self.requirement])
-        return build_command([self.path], pythons)
+        return build_command([self.path], pythons, selection=self.selection)
 
     def forget_command(self) -> str:
         """Return the command line that drops its recordings, and not those of its neighbours."""
@@ -189,6 +201,10 @@ class Needs:
     """User names and passwords by index."""
     limits: ToolLimits = field(default_factory=ToolLimits)
     concerns: tuple[Concern, ...] = ()
+    concerns_of_builds: tuple[Concern, ...] = ()
+    """Those that apply only if a source archive has to be built."""
+    choice: Choice | None = None
+    """What the user's selection means for it; None if it is taken whole."""
     included_files: tuple[Path, ...] = field(default=(), repr=False)
     """The requirements files that were read."""
     shown_repositories: tuple[GitSource, ...] = field(default=(), repr=False)
@@ -241,6 +257,8 @@ class InstallTask:
     """The normalized names of the packages that the user has left out."""
     downloads: tuple[str, ...] = ()
     """The URLs of files that are no packages, such as the archive of a Python."""
+    is_incidental: bool = False
+    """Whether it was merely found below the user's project; see `scope.py`."""
 
     @property
     def target(self) -> Target:
@@ -251,6 +269,28 @@ class InstallTask:
     def python(self) -> str:
         """The version of Python, such as "3.12"."""
         return minor(self.target.python)
+
+    @property
+    def built_folders(self) -> set[Path]:
+        """The folders of the local projects that its install builds."""
+        return {build.folder.resolve() for build in self.needs.builds}
+
+    @property
+    def locked_folders(self) -> set[Path]:
+        """The folders of the projects whose dependencies are in its lock file."""
+        path, names = self.project.path, list(self.needs.lock.folders)
+        # Unlike pylock.docs.toml, a plain pylock.toml is that of the project beside it.
+        if path.name == PIP.lock_name or (is_lock(path.name) and tool_of(path).lock_omits_project):
+            names.append(".")
+        return {(path.parent / name).resolve() for name in names}
+
+    @property
+    def chosen_parts(self) -> list[str]:
+        """Words that tell it from the same task with another selection; none if it is whole."""
+        if self.needs.choice is None:
+            return []
+        parts = self.needs.choice.parts
+        return [" ".join(sorted(names)) for names in (parts.members, parts.groups, parts.extras)]
 
     def has_platform_and_python_of(self, recording: Recording) -> bool:
         """Return whether a run was on the same platform, and with the same Python."""

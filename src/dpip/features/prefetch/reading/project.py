@@ -26,6 +26,7 @@ from dpip.features.prefetch.recordings import digest_of
 from dpip.projects.files import ProjectFiles
 from dpip.projects.lookup import tool_of
 from dpip.projects.pip_settings import read_pip_settings
+from dpip.projects.reader import is_project
 from dpip.projects.uv import settings_of_uv_pip
 from dpip.tools import is_lock
 from dpip.tools.pipenv import PIPENV
@@ -66,9 +67,11 @@ def needs_of(project: LocalProject, target: Target, remote: RemoteIncludes) -> N
     # The files in pip's settings are the user's own, so they may be anywhere.
     pip_files = ProjectFiles(read_url=remote.read)
     pip = read_pip_settings(of_pip, pip_files, os.environ)
-    read = projects.read(path, files, target=target, pip=pip, members=project.members)
+    read = projects.read(
+        path, files, target=target, pip=pip, members=project.members, selection=project.selection
+    )
     needs = _read(project, read, target)
-    if not (needs.has_packages or needs.concerns):
+    if not (needs.has_packages or needs.concerns or _is_project_anyway(read, needs)):
         return None
 
     indexes, ignored = needs.indexes, read.ignored_settings
@@ -89,6 +92,8 @@ def needs_of(project: LocalProject, target: Target, remote: RemoteIncludes) -> N
     extra = () if is_lock(path.name) else indexes.urls
     settings = [indexes.default, *(x for x in extra if x != indexes.default)]
     settings += [indexes.strategy, str(ignored)]
+    if needs.choice:
+        settings.append(str(project.install_commands()))
     settings += sorted(str(each) for each in of_pip if each.effect != "no effect")
     return replace(
         needs,
@@ -103,12 +108,21 @@ def needs_of(project: LocalProject, target: Target, remote: RemoteIncludes) -> N
     )
 
 
+def _is_project_anyway(project: UserProject, needs: Needs) -> bool:
+    """Return whether a file that needs nothing gets a result, unlike the settings of a linter."""
+    if is_lock(project.path.name) or (needs.choice and needs.choice.leaves_out):
+        return True
+    return is_project(project.path) and bool(project.folder.name)
+
+
 def _read(local: LocalProject, project: UserProject, target: Target) -> Needs:
     path = project.path
     try:
         if project.lock is not None:
-            return needs_of_lock(local, project, project.lock, target)
-        return needs_of_requirements(local, project, target)
+            needs = needs_of_lock(local, project, project.lock, target)
+        else:
+            needs = needs_of_requirements(local, project, target)
+        return replace(needs, choice=project.choice)
     except DpipError as error:
         reason = error.message
     except RecursionError:

@@ -20,7 +20,8 @@ from packaging.version import Version
 from dpip import projects
 from dpip.base.errors import UsageError
 from dpip.base.packages.python_versions import NamedPython
-from dpip.base.system.places import PYTHON, expand_home, uv_data
+from dpip.base.packages.requires_python import RequiresPython
+from dpip.base.system.places import PYTHON, expand_home, uv_configuration, uv_data
 from dpip.base.system.programs import find_program
 from dpip.base.system.venv_file import VENV
 from dpip.client.environments.target_environment import (
@@ -34,11 +35,12 @@ from dpip.projects.uv import root_folder, script_of
 from dpip.projects.without_builds import working_directory
 from dpip.resolver.markers.environment import current_target
 from dpip.tools.uv import UV
+from dpip.tools.uv_merge import is_variable_on
+from dpip.tools.uv_settings import settings_of_uv
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
-    from dpip.base.packages.requires_python import RequiresPython
     from dpip.resolver.markers.environment import Target
     from dpip.tools import Tool
 
@@ -97,17 +99,41 @@ class Pythons:
 
     def _for_uv(self, path: Path, tool: Tool) -> dict[str, str]:
         allowed, named = projects.read(path).python, in_version_file(path.parent)
-        if named and script_of(path) and not allowed.includes(whole_version(named)):
+        named_in, is_binding = _VERSION_FILE, not script_of(path)
+        if not named:
+            pin = uv_configuration("user", self._environ).with_name(_VERSION_FILE)
+            named, named_in, is_binding = _search(pin, _IN_VERSION_FILE), "uv's global pin", False
+        if named and not (is_binding or allowed.includes(whole_version(named))):
             named = ""
         # uv ignores an active environment, and replaces one that has another version.
         for existing, place in self._in_environments(path, tool):
             if allowed.includes(whole_version(existing)) and named in {"", minor(existing)}:
                 return {existing: place}
         if named:
-            return {named: _VERSION_FILE}
-        usual = [(each, "PATH") for each in self._first_on_path_for_uv(allowed)]
-        usual += [(each, "uv's Pythons") for each in self._managed if allowed.includes(each)][:1]
-        return self._fitting(usual, allowed)
+            return {named: named_in}
+        folders, managed = self._places_of_uv(path)
+        usual = [(each, "PATH") for each in self._first_in_folders(folders, allowed)]
+        usual += [(each, "uv's Pythons") for each in managed if allowed.includes(each)][:1]
+        return _one_for_each_minor(usual or [(_oldest_of(allowed), "requires-python")])
+
+    def _places_of_uv(self, path: Path) -> tuple[list[str], list[str]]:
+        """Return the folders of PATH in which uv looks for a Python, and the versions of its own.
+
+        uv builds a project's environment on no other virtual environment, even on an active one.
+        """
+        environ = self._environ
+        settings = settings_of_uv((), path.absolute().parent, environ)
+        preference = environ.get("UV_PYTHON_PREFERENCE") or settings.value("python-preference")
+        if preference == "only-managed" or is_variable_on(environ, "UV_MANAGED_PYTHON"):
+            return [], self._managed
+        folders = [
+            folder
+            for folder in self._path.split(os.pathsep)
+            if not os.path.isfile(Path(folder).parent / ENVIRONMENT)  # noqa: PTH113 - no error
+        ]
+        if preference == "only-system" or is_variable_on(environ, "UV_NO_MANAGED_PYTHON"):
+            return folders, []
+        return folders, self._managed
 
     def _for_others(self, path: Path, tool: Tool, *, is_named: bool) -> dict[str, str]:
         active = self._active, "the active environment"
@@ -154,11 +180,17 @@ class Pythons:
     def is_installed(self, python: str, path: Path, tool: Tool) -> bool:
         """Return whether a tool finds the `whole_version` of one of its `candidates`."""
         existing = [version for version, _ in self._in_environments(path, tool)]
-        if tool is UV and not python.endswith(_CURRENT):
-            # uv takes no other release in the place of a whole version.
-            usual = (*existing, self._first_on_path, *self._programs)
-            return python in usual or python in self._installed
-        return minor(python) in map(minor, existing) or self.program(python) is not None
+        if tool is not UV:
+            return minor(python) in map(minor, existing) or self.program(python) is not None
+        if self.chosen(tool) not in {"", self._environ.get("UV_PYTHON")}:
+            return True  # The variable names a program, which has told its version.
+        # uv takes no other release in the place of a whole version.
+        is_whole = not python.endswith(_CURRENT)
+        wanted = RequiresPython.parse(f"=={python}" if is_whole else f"=={minor(python)}.*")
+        folders, managed = self._places_of_uv(path)
+        if any(wanted.includes(whole_version(version)) for version in (*existing, *managed)):
+            return True
+        return bool(self._first_in_folders(folders, wanted))
 
     def chosen(self, tool: Tool) -> str | None:
         """Return the version that a variable such as UV_PYTHON names; "" if it is not set.
@@ -190,13 +222,13 @@ class Pythons:
         program = self._which("python3") or self._which("python")
         return self._version_of(Path(program)) if program else ""
 
-    def _first_on_path_for_uv(self, allowed: RequiresPython) -> list[str]:
-        """Return the allowed versions in the first folder of PATH that has any.
+    def _first_in_folders(self, folders: Iterable[str], allowed: RequiresPython) -> list[str]:
+        """Return the allowed versions in the first of some folders that has any.
 
         uv tries all names in a folder before the next one, so ~/.local/bin/python3.13 wins over
         /usr/bin/python3. Among names with a version, its order is that of the file system.
         """
-        for folder in self._path.split(os.pathsep):
+        for folder in folders:
             for names in (("python3", "python"), _NAMES_WITH_VERSION):
                 if versions := [
                     each for each in self._versions_of(names, folder) if allowed.includes(each)

@@ -123,6 +123,9 @@ def _concerns(local: LocalProject, project: UserProject, target: Target) -> Iter
             "its workspace has no lock file, and the other members may limit its versions",
             advice_to_lock(project.path),
         )
+    if tool.project_file and project.choice and project.choice.leaves_out:
+        reason = f"there is no lock file, so {tool.name} would first resolve all groups and extras"
+        yield Concern(ConcernKind.NO_LOCK, reason, advice_to_lock(project.path))
 
 
 def _hidden_dependencies(project: LocalProject, target: Target, reason: str) -> Iterator[Concern]:

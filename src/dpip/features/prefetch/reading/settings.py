@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 def with_settings(needs: Needs, project: UserProject) -> Needs:
     """Add the indexes and the limits of a project, and a concern for each ignored setting."""
-    settings, (deciding, others) = project.settings, project.not_understood
+    settings, (deciding, others, _) = project.settings, project.not_understood
     links = (url for url in settings.find_links if "://" in url and not is_link_page(url))
     ignored = [*deciding, *others]
     ignored += (f"--find-links {bare_url(url)} is not taken into account" for url in links)
@@ -71,5 +71,5 @@ def with_builds(needs: Needs, folders: Iterable[Path], files: ProjectFiles) -> N
             build = BuildNeeds(())
         builds.append(LocalBuild(folder, build))
         if build.doubt:
-            concerns.append(unbuilt(build.doubt, real.name, str(real)))
+            concerns.append(unbuilt(build.doubt, real.name, str(real), build))
     return replace(needs, builds=tuple(builds), concerns=tuple(concerns))

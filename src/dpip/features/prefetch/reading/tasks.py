@@ -35,6 +35,7 @@ from dpip.features.prefetch.reading.pythons import (
     whole_version,
     without_stand_ins,
 )
+from dpip.features.prefetch.reading.scope import apply_selection, mark_incidental
 from dpip.features.prefetch.reading.search import find
 from dpip.features.prefetch.reading.unread import unread_files, unread_script
 from dpip.projects import conda
@@ -44,8 +45,6 @@ from dpip.projects.reader import is_project
 from dpip.projects.without_builds import working_directory
 from dpip.resolver.inputs import PROJECT_FILE
 from dpip.resolver.markers import environment
-from dpip.tools import is_lock
-from dpip.tools.pip import PIP
 from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
@@ -54,6 +53,7 @@ if TYPE_CHECKING:
     from dpip.base.http.credentials import Login
     from dpip.features.prefetch.reading.unread import UnreadFile
     from dpip.features.prefetch.recordings import Recording
+    from dpip.projects.model import Selection
     from dpip.resolver.markers.environment import Target
 
     Recordings = Mapping[Path, Sequence[Recording]]
@@ -75,6 +75,7 @@ class PrefetchRequest:
     requirements: Sequence[str] = ()
     """The values of `--with`. Each is resolved by itself, for the Pythons of the projects."""
     excluded: frozenset[str] = frozenset()
+    selection: Selection | None = None
 
     def machines(self, usual_pythons: Mapping[str, str]) -> Iterator[Machines]:
         """Yield each Python on each platform. Raises UsageError.
@@ -126,13 +127,16 @@ def read_projects(
     remote, pythons = RemoteIncludes(offline=offline), Pythons(os.environ)
     tasks: list[InstallTask] = []
     for project in found.projects:
-        tasks += _tasks_of(project, request, {}, pythons, remote)
+        chosen = replace(project, selection=request.selection)
+        tasks += _tasks_of(chosen, request, {}, pythons, remote)
     by_minor = {task.python: task.machines for task in tasks}
     usual = {each.target.python: each.python_from for each in by_minor.values()}
     for requirement in dict.fromkeys(request.requirements):
         tasks += _tasks_of(_project_of_argument(requirement), request, usual, pythons, remote)
-    tasks = _without_covered_projects(tasks)
-    _note_projects_of_pip(tasks)
+    tasks = mark_incidental(_without_covered_projects(tasks), request.places)
+    if request.selection:
+        tasks = apply_selection(tasks, request.selection)
+    _note_projects_of_pip([task for task in tasks if not task.is_incidental])
 
     commands: list[Recording] = []
     for folder in folders_in(request.places, recordings):
@@ -187,7 +191,8 @@ def _tasks_of(
     remote: RemoteIncludes,
 ) -> Iterator[InstallTask]:
     # conda brings the Python that its file names.
-    of_conda = [] if request.pythons else conda.pythons_of(project.path)
+    in_file = None if request.pythons else conda.pythons_of(project.path)
+    of_conda = in_file or []
     own = [each for each in of_conda if each == minor(_target(None, None).python)]
     given = dict.fromkeys(request.pythons or own or of_conda[:1], project.path.name)
     versions = given or usual_pythons
@@ -200,8 +205,10 @@ def _tasks_of(
             continue
         if not given and (concern := _about_python(project, machines.target, pythons)):
             needs = replace(needs, concerns=(*needs.concerns, concern))
-        if len(of_conda) > 1:
+        if in_file is not None and len(in_file) != 1:
             reason = "it admits several versions of Python, and conda may choose another one"
+            if not in_file:
+                reason = "dpip finds no version of Python 3 that fits its line about Python"
             doubt = uncertain(reason, "name each one that you need with --python")
             needs = replace(needs, concerns=(*needs.concerns, doubt))
         yield InstallTask(project, machines, needs)
@@ -228,7 +235,7 @@ def _without_covered_projects(tasks: Sequence[InstallTask]) -> list[InstallTask]
     """
     installing: dict[Path, list[InstallTask]] = {}
     for task in tasks:
-        for folder in _built_folders(task) | _locked_folders(task):
+        for folder in task.built_folders | task.locked_folders:
             installing.setdefault(folder, []).append(task)
     left_out: dict[LocalProject, LocalProject] = {}
     for task in tasks:
@@ -236,22 +243,13 @@ def _without_covered_projects(tasks: Sequence[InstallTask]) -> list[InstallTask]
             continue
         folder = task.project.folder.resolve()
         for other in installing.get(folder, ()):
-            is_covered = folder in _locked_folders(other) or _depends_on(task, other)
+            is_covered = folder in other.locked_folders or _depends_on(task, other)
             if is_covered and other.project not in left_out:
                 left_out.setdefault(task.project, other.project)
     for project, whole in left_out.items():
         line = f"note: {project} counts only as {whole} installs it, with the other packages there"
         sys.stderr.write(f"{printable(line)}\n")
     return [task for task in tasks if task.project not in left_out]
-
-
-def _locked_folders(task: InstallTask) -> set[Path]:
-    """Return the folders of the projects whose dependencies are in the lock file of a task."""
-    path, names = task.project.path, list(task.needs.lock.folders)
-    # Unlike pylock.docs.toml, a plain pylock.toml is that of the project beside it.
-    if path.name == PIP.lock_name or (is_lock(path.name) and tool_of(path).lock_omits_project):
-        names.append(".")
-    return {(path.parent / name).resolve() for name in names}
 
 
 def _note_projects_of_pip(tasks: Sequence[InstallTask]) -> None:
@@ -265,15 +263,11 @@ def _note_projects_of_pip(tasks: Sequence[InstallTask]) -> None:
         )
 
 
-def _built_folders(task: InstallTask) -> set[Path]:
-    return {build.folder.resolve() for build in task.needs.builds}
-
-
 def _depends_on(task: InstallTask, other: InstallTask) -> bool:
     """Return whether a task may ask an index for a package that another has from elsewhere."""
     if task.project == other.project:
         return False
-    others = _built_folders(other) - _built_folders(task) - {task.project.folder.resolve()}
+    others = other.built_folders - task.built_folders - {task.project.folder.resolve()}
     if others and other.needs.has_concern(ConcernKind.HIDDEN_DEPENDENCIES):
         return True  # Their names, or what they require, are known only after a build.
     if task.needs.requirements is None:

@@ -11,7 +11,6 @@ import codecs
 import hashlib
 import re
 import sys
-from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.files import yaml
@@ -19,9 +18,11 @@ from dpip.base.files.text import text_of
 from dpip.base.units import short_list
 from dpip.cli.text import printable
 from dpip.projects import conda
+from dpip.tools import is_lock
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+    from pathlib import Path
 
 
 class FileKind(NamedTuple):
@@ -74,11 +75,11 @@ KINDS = (
         dict.fromkeys(("environment.yml", "environment.yaml"), conda.has_dependencies),
     ),
 )
-SCRIPT = FileKind("uv", "name each one that you need as an argument", {})
+SCRIPT = FileKind("uv", "name each script that you need as an argument", {})
 """dpip can read the inline metadata of a script (PEP 723), but does so only if it is named."""
 MAX_SCRIPT_START = 2**16
 """Bytes of a Python file that are searched for it."""
-MAX_NAMED_SCRIPTS = 5
+MAX_NAMED = 5
 _READ_TOO = frozenset({"pyproject.toml", "setup.cfg", "environment.yml", "environment.yaml"})
 """The files of which dpip reads another part."""
 
@@ -89,6 +90,13 @@ class UnreadFile(NamedTuple):
     path: Path
     kind: FileKind
     version: str
+
+    @property
+    def description(self) -> str:
+        """Its path, or the part of it that dpip does not read."""
+        if self.path.name in _READ_TOO:
+            return f"{self.kind.program} in {self.path}"
+        return str(self.path)
 
     def is_among(self, covered: Collection[tuple[Path, str]]) -> bool:
         """Return whether it has run. `covered` has versions, with the folders of commands."""
@@ -151,21 +159,21 @@ def for_wheelhouse(files: Iterable[UnreadFile]) -> tuple[UnreadFile, ...]:
     return tuple(changed)
 
 
-def warn_of(files: Sequence[UnreadFile]) -> None:
-    """Name files on standard error, and say what to do about each."""
-    if scripts := [str(file.path) for file in files if file.kind is SCRIPT]:
-        names = short_list(scripts, MAX_NAMED_SCRIPTS)
-        sys.stderr.write(
-            "warning: scripts with inline metadata ask for packages that are not included:"
-            f" {printable(names)}; {SCRIPT.advice}\n"
-        )
-    for path, kind, _ in files:
-        if kind is SCRIPT:
-            continue
-        is_elsewhere = kind.advice.startswith("run ") and path.parent.resolve() != Path.cwd()
-        where = f"in {path.parent}, " if is_elsewhere else ""
-        line = (
-            f"warning: {path} asks for packages that are not included, because dpip does not read"
-            f" {kind.program or 'conda'}'s settings: {where}{kind.advice}"
-        )
-        sys.stderr.write(f"{printable(line)}\n")
+def mention(files: Sequence[UnreadFile], places: Sequence[Path]) -> None:
+    """Say on standard error what is not included, unless the user has named only lock files."""
+    if all(is_lock(place.name) for place in places):
+        return
+    others = []
+    for file in files:
+        # Unlike those of tox and the like, conda's packages are the project's own dependencies.
+        if file.kind.advice.startswith(_CONDA):
+            line = f"{file.path} asks for packages that are not included: {file.kind.advice}"
+            sys.stderr.write(f"warning: {printable(line)}\n")
+        else:
+            others.append(file)
+    if not others:
+        return
+    names = short_list(list(dict.fromkeys(file.description for file in others)), MAX_NAMED)
+    advice = {file.kind.advice for file in others}
+    how = advice.pop() if len(advice) == 1 else "run each once with `dpip prefetch -- COMMAND`"
+    sys.stderr.write(f"note: the packages for {printable(names)} are not included; {how}\n")

@@ -22,7 +22,6 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
-from dpip import projects
 from dpip.base.errors import DpipError, NotRunning, UsageError
 from dpip.base.files.upwards import is_foreign
 from dpip.base.git.sources import repository_name
@@ -116,7 +115,7 @@ class TrialInstall:
         except (OSError, ValueError) as error:
             trial = replace(trial, failure=f"cannot install a copy: {str(error)[:MAX_REASON]}")
         platform = platform_of(task.target)
-        identity = digest_of([trial.project, task.python, platform])
+        identity = digest_of([trial.project, task.python, platform, *task.chosen_parts])
         return Recording(identity, files, platform, (task.python,), trial=trial)
 
     def with_unchosen(self, recording: Recording, *, quiet: bool) -> Recording:
@@ -198,7 +197,7 @@ class TrialInstall:
         return any(each.name not in installed for each in self.task.needs.lock.packages)
 
     def _commands(self, extras: Sequence[str]) -> list[tuple[str, ...]]:
-        task, commands = self.task, projects.read(self.task.project.path).install_commands(extras)
+        task, commands = self.task, self.task.project.install_commands(extras)
         if task.project.requirement:
             commands = [("pip", "install", task.project.requirement)]
         elif is_environment_file(task.project.path):

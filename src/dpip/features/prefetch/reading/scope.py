@@ -1,0 +1,127 @@
+"""Which of the found files the user has asked about.
+
+A search below a project also finds its examples, fixtures and documentation. These are fetched too,
+but nobody will lock a fixture, so they are *incidental*: their results do not decide the exit code.
+"""
+
+from __future__ import annotations
+
+import sys
+from contextlib import suppress
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import UsageError
+from dpip.base.units import short_list
+from dpip.cli.text import printable
+from dpip.features.prefetch.concerns import ConcernKind
+from dpip.projects.files import ProjectFiles
+from dpip.projects.reader import is_project
+from dpip.projects.workspace import ProjectFolder
+from dpip.resolver.inputs import PROJECT_FILE
+from dpip.tools import is_lock
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from pathlib import Path
+
+    from dpip.features.prefetch.reading.needs import InstallTask
+    from dpip.projects.model import Selection
+
+
+def mark_incidental(tasks: Sequence[InstallTask], places: Sequence[Path]) -> list[InstallTask]:
+    """Return the same tasks, with a mark on those that merely lie below a named project."""
+    folders = [place.resolve() for place in places if place.is_dir()]
+    projects = {folder: _project_folders(folder, tasks) for folder in folders}
+    own_folders = set().union(*projects.values())
+    marked = []
+    for task in tasks:
+        folder = task.project.folder.resolve()
+        # The user may have named a folder of examples as well as the project above it.
+        nearest = next((path for path in (folder, *folder.parents) if path in projects), None)
+        is_below_project = nearest is not None and bool(projects[nearest])
+        is_own = task.project.is_named or folder in own_folders
+        marked.append(replace(task, is_incidental=is_below_project and not is_own))
+    return marked
+
+
+def _project_folders(root: Path, tasks: Sequence[InstallTask]) -> set[Path]:
+    """Return the folders of a project, its members and its path dependencies; none without one."""
+    folders = {root, root / "requirements"}
+    if (root / PROJECT_FILE).exists():
+        # A member of a workspace has the lock file above it.
+        folders.update(root.parents)
+    own = [task for task in tasks if task.project.folder.resolve() in folders]
+    if not any(_has_dependencies(task) for task in own if not task.project.requirement):
+        return set()
+    with suppress(UsageError):  # The task of that file reports it.
+        members = ProjectFolder(root, ProjectFiles()).member_folders
+        folders.update(member.resolve() for member in members)
+    own = [task for task in tasks if task.project.folder.resolve() in folders]
+    return folders.union(*(task.built_folders | task.locked_folders for task in own))
+
+
+def _has_dependencies(task: InstallTask) -> bool:
+    """Return whether a file is a lock file, or asks for more than the build of its own folder."""
+    needs = task.needs
+    return bool(
+        is_lock(task.project.path.name)
+        or needs.requirements
+        or needs.has_concern(ConcernKind.HIDDEN_DEPENDENCIES)
+        or task.built_folders - {task.project.folder.resolve()}
+        or (needs.choice and needs.choice.leaves_out)
+    )
+
+
+def apply_selection(tasks: Sequence[InstallTask], selection: Selection) -> list[InstallTask]:
+    """Return the tasks that `--package` leaves. Raises UsageError for an unknown name."""
+    if not any(_is_unreadable(task) for task in tasks if not task.is_incidental):
+        _check_names(tasks, selection)
+    kept = list(tasks)
+    if selection.packages:
+        kept = [
+            # An example counts like the project if the user has asked for it by its name.
+            replace(task, is_incidental=task.is_incidental and not _has_named_package(task))
+            for task in tasks
+            if _has_named_package(task) or task.project.is_named or _is_unreadable(task)
+        ]
+    whole = (task.project for task in kept if not (task.needs.choice or task.is_incidental))
+    unreadable = {task.project for task in kept if _is_unreadable(task)}
+    if paths := sorted({str(x) for x in whole if not x.requirement and x not in unreadable}):
+        sys.stderr.write(
+            f"note: {printable(' '.join(selection.options()))} does not apply to"
+            f" {printable(short_list(paths))}; to leave out a file, name the others as arguments\n"
+        )
+    return kept
+
+
+def _has_named_package(task: InstallTask) -> bool:
+    return task.needs.choice is not None and bool(task.needs.choice.selection.packages)
+
+
+def _is_unreadable(task: InstallTask) -> bool:
+    """Return whether a file may have groups and members, but is too faulty to tell."""
+    path = task.project.path
+    has_failed = task.needs.choice is None and task.needs.has_concern(ConcernKind.UNSOLVED)
+    return has_failed and (is_lock(path.name) or is_project(path))
+
+
+def _check_names(tasks: Sequence[InstallTask], selection: Selection) -> None:
+    choices = [task.needs.choice for task in tasks if task.needs.choice]
+    # Any project can be chosen as a package. Only then do its groups and extras count.
+    packages = {name for choice in choices for name in choice.offered.packages}
+    own = [task.needs.choice for task in tasks if task.needs.choice and not task.is_incidental]
+    if selection.packages:
+        own = [choice for choice in choices if choice.selection.packages]
+    groups = {name for choice in own for name in choice.offered.groups}
+    extras = {name for choice in own for name in choice.offered.extras}
+    for kind, asked_for, offered in (
+        ("package", selection.packages, packages),
+        ("group", (*selection.groups, *selection.no_groups), groups),
+        ("extra", selection.extras, extras),
+    ):
+        if unknown := set(asked_for) - offered:
+            raise UsageError(
+                f"there is no {kind} {min(unknown)!r}",
+                hint=f"the {kind}s are: {short_list(sorted(offered)) or 'none'}",
+            )
