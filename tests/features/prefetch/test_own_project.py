@@ -1,4 +1,4 @@
-"""The answer of `dpip prefetch` is about the user's project, is short, and has reasons that apply."""
+"""The answer of `dpip prefetch` is short, is about the user's project, and has real reasons."""
 
 from __future__ import annotations
 

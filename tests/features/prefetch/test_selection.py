@@ -122,7 +122,7 @@ def _releases(index: FixtureIndex, machine: Machine) -> None:
     [x if x.startswith("uv") else pytest.param(x, marks=pytest.mark.full) for x in PROJECTS],
 )
 def test_the_choice_is_that_of_the_tool(machine: Machine, index: FixtureIndex, name: str) -> None:
-    tool, (text, selections) = name.split()[0], PROJECTS[name]
+    tool, (text, selections) = name.split(maxsplit=1)[0], PROJECTS[name]
     program = programs.require(tool)
     if tool == "poetry":
         text += f'\nsource = [{{ name = "own", url = "{index.url}" }}]'
