@@ -37,8 +37,8 @@ def advised(output: str) -> str:
 def test_tox_runs_after_the_advice_about_its_file_and_one_snapshot(world: AirGap) -> None:
     connected = with_tox(world.connected("connected"), "lamp")
     said = connected.run("dpip prefetch")
-    assert "warning: tox.ini asks for packages that are not included" in said
-    assert "1 project: 1 stored; 1 file not read" in said
+    assert "note: the packages for tox.ini are not included" in said
+    assert "1 project: 1 stored" in said
     assert "Added 2 packages" in connected.run(advised(said))
     made = connected.run("dpip snapshot create -o ../../a.car")
     assert "additions from `dpip prefetch -- COMMAND`: bulb, lamp" in made

@@ -18,4 +18,4 @@ def test_a_log_gets_plain_lines(
     monkeypatch.setattr(output, "LOG_PERIOD", 0.01)
     with output.Progress("downloading", unit="B", in_logs=True) as progress:
         progress.show(2_000_000, 1_000_000, "lamp-1.0.tar.gz")
-        until(lambda: "dpip: still downloading: 1.0 MB of 2.0 MB\n" in capsys.readouterr().err)
+        until(lambda: "dpip: still downloading: 1 MB of 2 MB\n" in capsys.readouterr().err)

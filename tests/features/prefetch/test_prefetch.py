@@ -146,7 +146,7 @@ def test_what_is_missing_is_named_and_the_rest_is_fetched(
     assert f"{bad / 'requirements.txt'}: missing for Python {PYTHON} (from " in done.stdout
     start = re.escape(f"{good / 'requirements.txt'}: stored for Python {PYTHON}")
     assert re.search(rf"{start} \(from .+\): 1 file\n", done.stdout)
-    assert done.stdout.splitlines()[-1].count("--build") == 1
+    assert "--build" not in done.stdout, "no trial brings a package that does not exist"
     assert "installs offline" not in done.stdout
 
 

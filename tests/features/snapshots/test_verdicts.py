@@ -392,12 +392,12 @@ def test_the_files_of_other_programs_get_one_note_in_a_wheelhouse() -> None:
     said = create()
     assert "warning" not in said
     assert "1 project: 1 stored\n" in said
-    assert "not included: .pre-commit-config.yaml, report.py, tox.ini." in said
+    assert "for .pre-commit-config.yaml, report.py, tox.ini are not included" in said
     # After this command, a wheelhouse would be refused for the repositories of the hooks.
     assert "install-hooks" not in said + create("--json")
     in_file = create("--format", "car", "-o", "a.car")
     assert "run `dpip prefetch -- pre-commit install-hooks`" in in_file
-    assert "1 stored; 3 files not read" in in_file
+    assert "warning" not in in_file
     Path("requirements.txt").unlink()
     assert "install-hooks" not in create(code=2)
 

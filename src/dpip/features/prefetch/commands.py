@@ -180,9 +180,7 @@ def _print_results(
     status = report.worst(own)
     if fetched.mirror_hint and status is Status.MISSING:
         sys.stderr.write(f"hint: {printable(fetched.mirror_hint)}\n")
-    lines = [*report.lines_for_files(own), *notes]
-    if line := report.incidental_line([x for x in answers if x.task.is_incidental]):
-        lines.append(line)
+    lines = [*report.lines_for_files(own), *notes, *report.incidental_failures(answers)]
     if fetched.downloaded:
         lines.append(_about_downloads(fetched))
     last_line = report.success_line(own) if status is Status.STORED else report.counts(own)

@@ -105,15 +105,12 @@ def success_line(results: Sequence[TaskResult]) -> str:
     return line + _tried(results)
 
 
-def incidental_line(results: Sequence[TaskResult]) -> str | None:
-    """Return the line about what was only found below the user's project, if there is any."""
-    failed = [result for result in results if result.verdict.status is not Status.STORED]
-    if not results:
-        return None
-    names = printable(short_list(_unique(x.task.project for x in failed or results), MAX_LINES))
-    if failed:
-        return f"Found below the project, but not stored: {names} (name one to see why)"
-    return f"Also stored: {names}"
+def incidental_failures(results: Sequence[TaskResult]) -> Iterator[str]:
+    """Yield one line if something that was only found below the user's project is not stored."""
+    failed = (result.task for result in results if result.verdict.status is not Status.STORED)
+    if paths := _unique(task.project for task in failed if task.is_incidental):
+        names = printable(short_list(paths, MAX_LINES))
+        yield f"Found below the project, but not stored: {names} (name one to see why)"
 
 
 def _tried(results: Sequence[TaskResult]) -> str:

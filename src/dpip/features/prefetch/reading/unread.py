@@ -174,6 +174,5 @@ def mention(files: Sequence[UnreadFile], places: Sequence[Path]) -> None:
     if not others:
         return
     names = short_list(list(dict.fromkeys(file.description for file in others)), MAX_NAMED)
-    advice = {file.kind.advice for file in others}
-    how = advice.pop() if len(advice) == 1 else "run each once with `dpip prefetch -- COMMAND`"
-    sys.stderr.write(f"note: the packages for {printable(names)} are not included; {how}\n")
+    advice = "; ".join(dict.fromkeys(file.kind.advice for file in others))
+    sys.stderr.write(f"note: the packages for {printable(names)} are not included: {advice}\n")
