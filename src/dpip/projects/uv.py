@@ -33,7 +33,7 @@ from dpip.tools.files import (
     table,
 )
 from dpip.tools.uv import UV
-from dpip.tools.uv_merge import UvSetting, UvSettings
+from dpip.tools.uv_merge import UvSetting, UvSettings, is_variable_on
 from dpip.tools.uv_settings import possible_settings, settings_file_in, settings_of_uv
 from dpip.tools.uv_workspace import workspace_root
 
@@ -147,6 +147,16 @@ UV_PROJECTS = _Uv()
 def settings_of_uv_pip(folder: Path, environ: Mapping[str, str]) -> UvSettings:
     """Return the settings with which `uv pip` would install a file of pip."""
     return settings_of_uv((), folder.absolute(), environ).for_pip()
+
+
+def python_preference(folder: Path, environ: Mapping[str, str]) -> str:
+    """Return uv's `python-preference` in a folder, such as "only-managed"."""
+    if is_variable_on(environ, "UV_MANAGED_PYTHON"):
+        return "only-managed"
+    if is_variable_on(environ, "UV_NO_MANAGED_PYTHON"):
+        return "only-system"
+    in_files = settings_of_uv((), folder, environ).value("python-preference")
+    return str(environ.get("UV_PYTHON_PREFERENCE") or in_files or "managed")
 
 
 def strategy_of(settings: UvSettings) -> IndexStrategy | None:

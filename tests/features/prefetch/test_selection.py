@@ -170,6 +170,18 @@ def test_a_project_installs_offline_without_its_development_tools(
     machine.dpip("run", "--", "uv", "sync", "--locked", "--no-dev", "--no-cache")
 
 
+def test_uv_checks_an_archive_by_url_in_a_group_that_is_left_out(
+    machine: Machine, index: FixtureIndex
+) -> None:
+    uv = programs.require("uv")
+    url = f"{index.origin}/packages/desk-1.0-py3-none-any.whl"
+    machine.write({"pyproject.toml": SHOP.replace('"desk"', f'"desk @ {url}"')})
+    machine.call(uv, "lock", "--no-cache")
+    machine.dpip("prefetch", "--no-dev")
+    index.stop()
+    machine.dpip("run", "--", uv, "sync", "--locked", "--no-dev", "--no-cache")
+
+
 def test_a_file_without_groups_is_taken_whole(machine: Machine) -> None:
     machine.write({"requirements-dev.txt": "desk"})
     done = machine.dpip("prefetch", "--no-dev")

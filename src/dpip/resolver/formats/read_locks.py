@@ -88,6 +88,8 @@ class Lock(msgspec.Struct, frozen=True):
     """What is needed without extras and groups. None if there are none, or the lock cannot tell."""
     unselected: tuple[str, ...] = ()
     """Those of the `folders` that the wanted `Parts` do not need."""
+    unselected_archives: tuple[LockedPackage, ...] = ()
+    """The same for archives by URL. uv reads them all to see whether its lock file is current."""
 
     @property
     def source_archives(self) -> list[str]:
@@ -301,6 +303,7 @@ def _narrowed(lock: Lock, needed: Sequence[UvPackage | _MarkedPackage]) -> Lock:
         lock,
         packages=tuple(filter(chosen.__contains__, lock.packages)),
         unselected=tuple(filterfalse(folders.__contains__, lock.folders)),
+        unselected_archives=tuple(x for x in lock.packages if x.is_archive and x not in chosen),
     )
 
 

@@ -58,6 +58,10 @@ def plan_lock(view: IndexView, git: GitDependencies, task: InstallTask) -> Plan:
         else:
             plans[package] = _plan_listed(view, package, pages[package], task)
 
+    if tool_of(task.project.path) is UV:
+        archives = (x for x in lock.unselected_archives if x.name not in task.excluded)
+        plans |= {package: _plan_archive(view, package, task) for package in archives}
+
     def planned(packages: Iterable[LockedPackage]) -> tuple[PlannedPackage, ...]:
         return Plan.sum(plans[each] for each in packages if each in plans).packages
 

@@ -31,12 +31,10 @@ from dpip.client.environments.target_environment import (
 )
 from dpip.projects.files import ProjectFiles, repository_of
 from dpip.projects.lookup import BY_NAME
-from dpip.projects.uv import root_folder, script_of
+from dpip.projects.uv import python_preference, root_folder, script_of
 from dpip.projects.without_builds import working_directory
 from dpip.resolver.markers.environment import current_target
 from dpip.tools.uv import UV
-from dpip.tools.uv_merge import is_variable_on
-from dpip.tools.uv_settings import settings_of_uv
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -121,19 +119,15 @@ class Pythons:
 
         uv builds a project's environment on no other virtual environment, even on an active one.
         """
-        environ = self._environ
-        settings = settings_of_uv((), path.absolute().parent, environ)
-        preference = environ.get("UV_PYTHON_PREFERENCE") or settings.value("python-preference")
-        if preference == "only-managed" or is_variable_on(environ, "UV_MANAGED_PYTHON"):
+        preference = python_preference(path.absolute().parent, self._environ)
+        if preference == "only-managed":
             return [], self._managed
         folders = [
             folder
             for folder in self._path.split(os.pathsep)
             if not os.path.isfile(Path(folder).parent / ENVIRONMENT)  # noqa: PTH113 - no error
         ]
-        if preference == "only-system" or is_variable_on(environ, "UV_NO_MANAGED_PYTHON"):
-            return folders, []
-        return folders, self._managed
+        return folders, [] if preference == "only-system" else self._managed
 
     def _for_others(self, path: Path, tool: Tool, *, is_named: bool) -> dict[str, str]:
         active = self._active, "the active environment"
