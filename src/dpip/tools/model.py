@@ -39,6 +39,8 @@ class Tool:
     """The command that empties its cache of packages, if that is neither pip's nor uv's."""
     is_set_up = False
     """Whether `dpip setup` always makes it use the node."""
+    index_switch: Mapping[str, str] = {}
+    """The variables with which it sends nothing to the node that `dpip setup` has named."""
     needs_dpip_run = False
     """Whether `dpip doctor` says that it uses the node only under `dpip run`."""
     reads_pip_settings = False

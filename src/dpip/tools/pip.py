@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from pathlib import Path
+from types import MappingProxyType
 from typing import TYPE_CHECKING
 
 from dpip.tools import pip_versions
@@ -35,6 +36,7 @@ class _Pip(Tool):
     programs = PIP_PROGRAMS
     timeout_variables = ("PIP_TIMEOUT", "PIP_DEFAULT_TIMEOUT")
     is_set_up = True
+    index_switch = MappingProxyType({"PIP_NO_INDEX": "1"})
     reads_pip_settings = True
 
     agents = ("pip",)

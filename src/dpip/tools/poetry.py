@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from types import MappingProxyType
 from typing import TYPE_CHECKING
 
 from dpip.tools.files import PROJECT_FILE, read_toml, table
@@ -18,6 +19,7 @@ class _Poetry(Tool):
 
     programs = ("poetry",)
     timeout_variables = ("POETRY_REQUESTS_TIMEOUT",)
+    index_switch = MappingProxyType({"POETRY_PYPI_MIRROR_URL": "dpip-node-is-missing://index/"})
 
     agents = ("poetry",)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import re
 from pathlib import Path
+from types import MappingProxyType
 from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
@@ -37,6 +38,7 @@ class _Uv(Tool):
     programs = UV_PROGRAMS
     timeout_variables = ("UV_HTTP_TIMEOUT",)
     is_set_up = True
+    index_switch = MappingProxyType({"UV_OFFLINE": "1"})
 
     agents = ("uv",)
 

@@ -13,6 +13,7 @@ from pathlib import Path
 from unittest.mock import patch
 
 import pytest
+from tests.features.mirror.syncing import sync_in_running_node
 from tests.features.published.following.commands import ask, follow, get, run, sync
 from tests.features.published.with_kubo import mounted
 from tests.ipfs.kubo import daemon as scratch
@@ -265,7 +266,8 @@ def test_a_restored_mirror_without_kubo_or_peers_publishes_only_after_a_sync(
         [renewed] = own_index.renew(Settings(home=home), archives.store, expiry)
     assert renewed.sequence == old["sequence"]
     upstream.switches.status = 503
-    assert ask(home, "mirror", "sync", code=1)["published"]["sequence"] == old["sequence"]
+    with node(home):
+        assert "this mirror was restored" in sync_in_running_node(home, upstream)[0].problems[-1]
     upstream.switches.status = None
     run(home, "mirror", "init", "--allow", "demo", "--publish", "team", "--latest", "9")
     assert sync(home)["published"]["root"] != old["root"]

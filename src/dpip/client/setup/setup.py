@@ -281,7 +281,7 @@ def shell_changes(
         reload=shell_files.command_for(script),
     )
     tools = {change.tool for change in tool_changes if change.path}
-    run_check = shell_files.check_lines(check_path, tools)
+    run_check = shell_files.check_lines(check_path, tools, has_uv="uv" in tools)
     lines_by_path = {
         check_path: check.lines(),
         script: [*shell_files.script_lines(variables), *run_check],

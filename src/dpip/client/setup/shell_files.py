@@ -22,25 +22,22 @@ import shlex
 from typing import TYPE_CHECKING
 
 from dpip.base.system.places import shell_startup_files, uv_configuration
+from dpip.tools import TOOLS
 from dpip.tools.uv import PROXY_VARIABLE
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Mapping
+    from collections.abc import Collection, Iterable, Mapping
     from pathlib import Path
+
+    from dpip.tools import Tool
 
 SCRIPT_NAME = "dpip.sh"
 CHECK_NAME = "dpip-check.sh"
 """The check script, which is in the same folder as dpip.sh."""
 LAST_SHELL_NAME = "dpip-check.last"
 """The file in which the check records the last shell that got a message, so as not to repeat it."""
-_OFF = {
-    "pip": ("PIP_NO_INDEX", "1"),
-    "uv": ("UV_OFFLINE", "1"),
-    "poetry": ("POETRY_PYPI_MIRROR_URL", "dpip-node-is-missing://index/"),
-}
-"""By tool: the variable, and its value, with which the tool sends nothing to the node's port."""
 _OFF_MARK = "_DPIP_OFF"
-"""Tells a shell that dpip.sh has set those variables, and not the user."""
+"""Tells a shell that dpip.sh has turned the tools' indexes off, and not the user."""
 
 
 def script_path(scope: str, environ: Mapping[str, str]) -> Path:
@@ -58,14 +55,14 @@ def script_lines(variables: Mapping[str, str]) -> list[str]:
     return [f"export {name}={shlex.quote(value)}" for name, value in variables.items()]
 
 
-def check_lines(check: Path, tools: Collection[str]) -> list[str]:
+def check_lines(check: Path, tools: Collection[str], *, has_uv: bool) -> list[str]:
     """Return the last lines of dpip.sh, which run the check script at the path `check`.
 
     Unless the check sees the node, they turn off the indexes of the `tools` that were set up. If
     dpip was uninstalled, and had no rules that uv must obey, they let uv work without the node.
     """
     run_check = f"/bin/sh {shlex.quote(str(check))}"
-    switches = {_OFF_MARK: "1"} | dict(_OFF[tool] for tool in sorted(tools) if tool in _OFF)
+    switches = {_OFF_MARK: "1"} | _index_switches(tool for tool in TOOLS if tool.name in tools)
     names = " ".join(switches)
     assignments = " ".join(f"{name}={value}" for name, value in switches.items())
     was_off = f"/bin/sh -c 'test -n \"${_OFF_MARK}\"'"
@@ -76,15 +73,19 @@ def check_lines(check: Path, tools: Collection[str]) -> list[str]:
         f"{was_off} && set --erase {names} || true",
         f"{run_check} || export {assignments}",
     ]
-    if "uv" in tools:
+    if has_uv:
         lines.append(f"{run_check} release-uv && export {PROXY_VARIABLE}= UV_OFFLINE=0 || true")
     return lines
 
 
+def _index_switches(tools: Iterable[Tool]) -> dict[str, str]:
+    return {name: value for tool in tools for name, value in tool.index_switch.items()}
+
+
 def variables_to_unset(environ: Mapping[str, str]) -> list[str]:
     """Return the variables of dpip.sh that would disturb tools once that script is gone."""
-    switches = [name for name, value in _OFF.values() if environ.get(name) == value]
-    return [PROXY_VARIABLE, *(switches if environ.get(_OFF_MARK) else ())]
+    switches = _index_switches(TOOLS) if environ.get(_OFF_MARK) else {}
+    return [PROXY_VARIABLE, *sorted(name for name in switches if name in environ)]
 
 
 def startup_files(scope: str, environ: Mapping[str, str]) -> list[Path]:

@@ -181,7 +181,8 @@ def test_without_upload_times_new_and_replaced_files_are_young(guarded: GuardedH
     guarded.put_page(dated, undated("1"), undated("2"))
     assert in_cooldown(guarded, "wick") == ["1", "2"]
     assert "cooldown_exceptions" in guarded.guard.decisions("wick")[0].message
-    with patch("time.time", return_value=time.time() + 4 * DAY):
+    later = time.time() + 4 * DAY
+    with patch("time.time", lambda: later):
         assert in_cooldown(guarded, "wick") == []
         guarded.put_page(dated, undated("1"), undated("2", size=9), undated("3"))
         assert in_cooldown(guarded, "wick") == ["2", "3"]
@@ -293,14 +294,14 @@ def test_the_age_of_a_file_outlasts_the_catalog(guarded: GuardedHome, tmp_path: 
     emptied = guarded.catalog
     emptied.put_page(PageRecord("lamp", 1.0), Project("lamp")).result()
     first = [ListedFile("old", OLD.sha256), ListedFile("hashed later", "url-1")]
-    with patch("time.time", return_value=5.0):
+    with patch("time.time", lambda: 5.0):
         assert first_seen(tmp_path, emptied, "lamp", first) == {"old": 5.0, "hashed later": 5.0}
     later = [
         ListedFile("old", "url-2"),
         ListedFile("hashed later", ACME.sha256),
         ListedFile("new", YOUNG.sha256),
     ]
-    with patch("time.time", return_value=9.0):
+    with patch("time.time", lambda: 9.0):
         seen = first_seen(tmp_path, emptied, "lamp", later)
         assert seen == {"old": 5.0, "hashed later": 5.0, "new": 9.0}
         replaced = first_seen(tmp_path, emptied, "lamp", [ListedFile("old", "0" * 64)])
