@@ -25,6 +25,7 @@ from dpip.base.units import format_limit
 from dpip.cli.command_tree import all_parsers
 from dpip.command_table import COMMANDS
 from dpip.features.guard.guarantees import GUARANTEES, Cell, Outcome, Way
+from dpip.projects import keys
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -121,6 +122,26 @@ def limit_sections() -> list[str]:
     return sections
 
 
+def tool_setting_sections() -> list[str]:
+    """Return a section for each table of `projects/keys.py`."""
+    tables = {
+        "uv.toml, `[tool.uv]` and their table `pip`": keys.UV_KEYS,
+        **{f"An index of {tool}": effects for tool, effects in keys.INDEX_KEYS.items()},
+        "`[tool.poetry.dependencies]`, beside `[project]`": keys.POETRY_DEPENDENCY_KEYS,
+        "`[tool.pdm.resolution]`": keys.PDM_RESOLUTION_KEYS,
+        "Variables of pdm": keys.PDM_VARIABLES,
+    }
+    sections = []
+    for title, effects in tables.items():
+        rows = [
+            _row(", ".join(f"`{key}`" for key in effects if effects[key] is effect), effect)
+            for effect in dict.fromkeys(effects.values())
+        ]
+        head = [f"## {title}\n", "| settings | what dpip does |", "|---|---|"]
+        sections.append("\n".join([*head, *rows, ""]))
+    return sections
+
+
 def guarantees() -> list[str]:
     """Return a row for each rule and source."""
     rows = dict.fromkeys((cell.rule, cell.source) for cell in GUARANTEES)
@@ -143,6 +164,7 @@ GENERATED = {
     "options": option_sections,
     "limits": limit_sections,
     "settings": setting_sections,
+    "tool-settings": tool_setting_sections,
     "python-api": api_sections,
 }
 """For each page, a function that returns the rows or sections between its marks."""

@@ -7,6 +7,7 @@ import pytest
 from tests.features.prefetch.reading.first_step import read
 from tests.lib.programs import require
 
+from dpip.__main__ import main
 from dpip.base.files.upwards import upwards
 from dpip.base.system.users import is_root
 from dpip.features.prefetch.running.trial import _copy
@@ -55,6 +56,9 @@ def test_a_file_of_pip_gets_no_index_of_a_stranger(app, name, text):
     plant(app.parent / name, text)
     [task] = read([Path()])
     assert "stranger" not in str(task.index_urls())
+    # The file may as well be a colleague's, whose private names PyPI must not answer for.
+    assert "which another user has put" in str(task.needs.concerns)
+    assert main(["resolve", "--offline", "requirements.txt"]) == 2
 
 
 def test_a_trial_copies_no_repository_of_a_stranger(app, tmp_path):

@@ -24,9 +24,9 @@ _SECONDS = {
         ("ms", 0.001),
         ("s sec secs second seconds", 1),
         ("m min mins minute minutes", 60),
-        ("h hour hours", 3600),
+        ("h hr hrs hour hours", 3600),
         ("d day days", 86400),
-        ("w week weeks", 7 * 86400),
+        ("w wk wks week weeks", 7 * 86400),
     )
     for unit in units.split()
 }

@@ -3,12 +3,19 @@
 from __future__ import annotations
 
 import os
+import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.files.upwards import upwards
-from dpip.base.http.credentials import Login
-from dpip.base.http.urls import Origin, index_root, origin_of, split_credentials
+from dpip.base.http.credentials import Login, from_keyring
+from dpip.base.http.urls import (
+    Origin,
+    index_root,
+    origin_of,
+    split_credentials,
+    without_credentials,
+)
 from dpip.projects.lookup import BY_NAME, PROJECT_TOOLS
 from dpip.projects.model import (
     NamedIndex,
@@ -24,7 +31,7 @@ from dpip.tools.uv_workspace import workspace_root
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
-    from dpip.resolver.formats.requirements_txt import Inputs
+    from dpip.projects.inputs import ProjectInputs
 
 
 _FILES = tuple(dict.fromkeys(name for each in PROJECT_TOOLS for name in each.index_tables))
@@ -60,18 +67,46 @@ def credentials_of(index: NamedIndex, environ: Mapping[str, str]) -> tuple[str, 
 
     If the user's own settings have an index of that name, they are only for the host of that one.
     Otherwise any cloned project could get them by using the same name. The tools do not check this.
+    A login that a tool has stored is there for every command, and so always needs such an index.
     """
-    if not (index.name and any(login := BY_NAME[index.tool].login(index.name, environ))):
+    if not index.name:
         return None
+    tool = BY_NAME[index.tool]
+    if any(login := tool.login(index.name, environ)):
+        hosts = _own_hosts(index.name, environ)
+        return None if hosts and _host(index.url) not in hosts else login
+    stored = tool.stored_login(index.name, environ)
+    if stored is None or _host(index.url) not in _own_hosts(index.name, environ):
+        return None
+    user, password = stored
+    # Where it can, poetry keeps only the user name in its file.
+    return stored if password else from_keyring([f"poetry-repository-{index.name}"], user)
+
+
+def unused_login(index: NamedIndex, environ: Mapping[str, str]) -> str | None:
+    """Return a sentence about a stored login that `credentials_of` does not give to an index."""
+    tool = BY_NAME.get(index.tool)
+    if not (tool and index_root(index.url) and tool.stored_login(index.name, environ)):
+        return None
+    if any(tool.login(index.name, environ)) or _host(index.url) in _own_hosts(index.name, environ):
+        return None
+    name, url = shlex.quote(index.name), shlex.quote(without_credentials(index.url))
+    return (
+        f"{index.tool}'s login for {name} is not used, because any project could give that name to"
+        f" its own host; if this is yours, run `poetry config repositories.{name} {url}`"
+    )
+
+
+def _own_hosts(name: str, environ: Mapping[str, str]) -> set[Origin | None]:
+    """Return the hosts of the indexes with a name in the user's own settings."""
     # At the root of the file system, tools find no project, and read only the user's files.
     own = [
         *configured_indexes(Path(Path.cwd().anchor), environ),
-        *upload_repositories(index.name, environ),
+        *upload_repositories(name, environ),
     ]
     # `Acme` and `acme` have the same variables, so they count as one name.
-    name = name_in_variables(index.name)
-    hosts = {_host(each.url) for each in own if each.url and name_in_variables(each.name) == name}
-    return None if hosts and _host(index.url) not in hosts else login
+    name = name_in_variables(name)
+    return {_host(each.url) for each in own if each.url and name_in_variables(each.name) == name}
 
 
 def credentials_in_variables(folder: Path, environ: Mapping[str, str]) -> dict[str, Login]:
@@ -99,7 +134,7 @@ def credentials_in(indexes: Iterable[NamedIndex]) -> dict[str, Login]:
     return found
 
 
-def note_index(index: NamedIndex, inputs: Inputs, environ: Mapping[str, str]) -> NamedIndex:
+def note_index(index: NamedIndex, inputs: ProjectInputs, environ: Mapping[str, str]) -> NamedIndex:
     """Return an index with the values of its variables. Note how it is written, and its login."""
     real = index.expanded(environ)
     if real.url:

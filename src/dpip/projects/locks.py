@@ -31,10 +31,10 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.projects.files import ProjectFiles
+    from dpip.projects.inputs import ProjectInputs
     from dpip.projects.model import ProjectTool
     from dpip.projects.project import UserProject
     from dpip.projects.without_builds import Lock
-    from dpip.resolver.formats.requirements_txt import Inputs
     from dpip.resolver.markers.environment import Target
     from dpip.resolver.search.facts import Requirement
 
@@ -138,7 +138,7 @@ def is_computed(project: ProjectFolder) -> bool:
 
 
 def _lacking_requirements(
-    path: Path, files: ProjectFiles, lock: Lock, settings: Inputs, target: Target
+    path: Path, files: ProjectFiles, lock: Lock, settings: ProjectInputs, target: Target
 ) -> Iterator[str]:
     """Name each requirement of the local projects that their lock file does not meet."""
     tool, root, local = project_tool(path), ProjectFolder(path.parent, files), _local_names(path)
@@ -186,7 +186,7 @@ def _not_locked(
     requirements: Iterable[Requirement],
     local: Iterable[str],
     lock: Lock,
-    settings: Inputs,
+    settings: ProjectInputs,
     target: Target,
 ) -> Iterator[str]:
     """Name each requirement that a lock file does not meet. `local` are its local projects."""

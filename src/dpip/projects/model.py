@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.base.http.urls import index_root
 from dpip.base.secrets.url_secrets import expand_variables, hide_secrets
+from dpip.projects.keys import GUIDING
 from dpip.tools import is_lock
 from dpip.tools.files import (
     PROJECT_FILE,
@@ -26,7 +27,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.base.http.invitation import Invitation
-    from dpip.resolver.formats.requirements_txt import Inputs
+    from dpip.projects.inputs import ProjectInputs
     from dpip.resolver.inputs import IndexRule, IndexStrategy
     from dpip.tools import CommandLine, Tool
 
@@ -38,15 +39,6 @@ _DECIDING = (
 )
 """Parts of the names of settings that change which files a tool asks for."""
 _DECIDING_NAMES = frozenset({"pre", "python", "upgrade", "platform", "python-version"})
-_GUIDING = frozenset(
-    {"resolution", "prerelease", "prerelease-package", "fork-strategy", "torch-backend"}
-    | {"constraint", "constraint-dependencies", "override", "override-dependencies", "overrides"}
-    | {"exclude", "exclude-dependencies", "excludes", "allow-prereleases"}
-    | {"dependency-metadata", "ignore-error-codes", "minimum-libc-version"}
-)
-"""The settings that only guide resolving. A current lock file has their result."""
-RELEASE_AGE = "min-release-age"
-"""A setting of poetry that guides resolving, also that of build requirements."""
 DEV_GROUP = "dev"
 _URL = r"(?i)https?://[^\s\"']+"
 
@@ -258,11 +250,15 @@ class ProjectTool:
         """Return the user name and the password that the user has set for the name of an index."""
         return "", ""
 
+    def stored_login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str] | None:
+        """Return a login that it has stored for a name, whatever URL a project gives that name."""
+        return None
+
     def settings(self, path: Path, environ: Mapping[str, str]) -> dict[Path, Table]:
         """Return its settings for installing a file, except those that are read with that file."""
         return {}
 
-    def add_limits(self, folder: Path, environ: Mapping[str, str], inputs: Inputs) -> None:
+    def add_limits(self, folder: Path, environ: Mapping[str, str], inputs: ProjectInputs) -> None:
         """Add its settings about versions that `settings.py` does not. Raises UsageError."""
 
     def ignored_settings(self, path: Path, environ: Mapping[str, str]) -> Iterator[tuple[str, Any]]:
@@ -335,7 +331,7 @@ def name_in_variables(name: str) -> str:
 
 def only_guides_resolving(key: str) -> bool:
     """Return whether a setting, by its name, has no effect on an install from a current lock."""
-    return key.replace("_", "-") in _GUIDING
+    return key.replace("_", "-") in GUIDING
 
 
 def is_deciding(key: str) -> bool:

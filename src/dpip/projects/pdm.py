@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import index_root
+from dpip.projects.keys import PDM_VARIABLES, Effect
 from dpip.projects.model import (
     Indexes,
     NamedIndex,
@@ -37,7 +38,7 @@ if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping
 
     from dpip.base.http.invitation import Invitation
-    from dpip.resolver.formats.requirements_txt import Inputs
+    from dpip.projects.inputs import ProjectInputs
     from dpip.tools import CommandLine
 
 
@@ -124,9 +125,20 @@ class _Pdm(ProjectTool):
     def settings(self, path: Path, environ: Mapping[str, str]) -> dict[Path, Table]:
         return {each: read_toml(each) for each in configuration_files(path.parent, environ)}
 
-    def add_limits(self, folder: Path, environ: Mapping[str, str], inputs: Inputs) -> None:
+    def add_limits(self, folder: Path, environ: Mapping[str, str], inputs: ProjectInputs) -> None:
         """Add `exclude-newer`, which also applies to locked packages and to builds."""
-        own = table(read_toml(path := folder / PROJECT_FILE), "tool", "pdm", "resolution")
+        from dpip.projects.inputs import Finding  # noqa: PLC0415 - slow, and only for resolving
+
+        settings = table(read_toml(path := folder / PROJECT_FILE), "tool", "pdm")
+        for name, effect in PDM_VARIABLES.items():
+            if effect is Effect.STOPS and environ.get(name):
+                key = name.removeprefix("PDM_").lower()
+                text = f"the variable {name} is not taken into account"
+                inputs.findings.append(Finding(text, key))
+        if table(settings, "options").get("lock"):
+            text = f"{path}: tool.pdm.options.lock is ignored"
+            inputs.findings.append(Finding(text, "resolution"))
+        own = table(settings, "resolution")
         stored = (table(each, "strategy") for each in self.settings(path, environ).values())
         for file, document in self.settings(path, environ).items():
             # `[[pypi.acme]]`, written like a row of pyproject.toml, would hide that source.

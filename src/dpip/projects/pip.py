@@ -11,14 +11,14 @@ from dpip.projects.model import (
     ProjectTool,
     indexes_in,
 )
-from dpip.projects.uv import settings_of_uv_pip
+from dpip.projects.uv import foreign_proxies, settings_of_uv_pip
 from dpip.tools.pip import PIP
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
     from pathlib import Path
 
-    from dpip.resolver.formats.requirements_txt import Inputs
+    from dpip.projects.inputs import ProjectInputs
 
 
 PIP_RULE = Indexes((), "unsafe-best-match", mixes_files=True, skips_forbidden=True)
@@ -36,7 +36,9 @@ class _Pip(ProjectTool):
 
     def ignored_settings(self, path: Path, environ: Mapping[str, str]) -> Iterator[tuple[str, Any]]:
         """Yield those with which `uv pip` asks for other files. `pip_settings.py` names pip's."""
-        for setting in settings_of_uv_pip(path.parent, environ).in_force:
+        settings = settings_of_uv_pip(path.parent, environ)
+        yield from foreign_proxies(settings)
+        for setting in settings.in_force:
             if setting.variable in {"UV_FIND_LINKS", "UV_CONSTRAINT", "UV_OVERRIDE"}:
                 yield f"the variable {setting.variable}", setting.value
             elif setting.key == "find-links" and setting.value:
@@ -46,7 +48,7 @@ class _Pip(ProjectTool):
 PIP_PROJECTS = _Pip()
 
 
-def indexes_of_pip(path: Path, inputs: Inputs) -> Indexes:
+def indexes_of_pip(path: Path, inputs: ProjectInputs) -> Indexes:
     """Return the indexes in a file, and the extra ones of pip's settings that it leaves in force.
 
     Those that a later `--index-url` turns off for pip, but not for `uv pip`, are explicit.

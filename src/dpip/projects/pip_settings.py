@@ -1,7 +1,7 @@
 """pip's settings as inputs of a resolve. `base/pip/options.py` says which of them count.
 
-They are read into an `Inputs` of their own, and then put beneath those of a command. The two are
-kept apart because a lock file repeats what the project says, but not how one machine is set up.
+They are read by themselves, and then put beneath the inputs of a command. The two are kept apart
+because a lock file repeats what the project says, but not how one machine is set up.
 """
 
 from __future__ import annotations
@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dpip.base.errors import UsageError
+from dpip.projects.inputs import ProjectInputs
 from dpip.resolver import dates
-from dpip.resolver.formats.requirements_txt import Inputs, RequirementsReader
+from dpip.resolver.formats.requirements_txt import RequirementsReader
 from dpip.resolver.search.request import ALL
 
 if TYPE_CHECKING:
@@ -28,7 +29,7 @@ _Choice = tuple[str, str]
 
 def read_pip_settings(
     settings: Iterable[PipSetting], files: ProjectFiles, environ: Mapping[str, str]
-) -> Inputs:
+) -> ProjectInputs:
     """Return what pip's settings say about the choice of files. Raises UsageError.
 
     Those that are not obeyed are named in `warnings`. The main index and the connections are left
@@ -37,7 +38,7 @@ def read_pip_settings(
     `settings` is the result of `install_settings` in `base/pip/config.py`. The constraints files
     that they name may be anywhere, and `environ` expands references such as `${TOKEN}` in those.
     """
-    inputs = Inputs()
+    inputs = ProjectInputs()
     # pip reads files after all its settings, so the options in a constraints file come last.
     for setting in sorted(settings, key=lambda each: each.name == "constraint"):
         if setting.effect == "obeyed":
@@ -45,7 +46,7 @@ def read_pip_settings(
                 files.includes(), str(Path.cwd()), environ, inputs, os.path.exists
             )
             try:
-                _obey(setting, reader)
+                _obey(setting, reader, inputs)
             except UsageError as error:
                 message = f"pip's setting {setting.key}: {error.message}"
                 raise UsageError(message, hint="`pip config debug` shows where it is set") from None
@@ -54,8 +55,8 @@ def read_pip_settings(
     return inputs
 
 
-def _obey(setting: PipSetting, reader: RequirementsReader) -> None:
-    inputs, value = reader.inputs, setting.value
+def _obey(setting: PipSetting, reader: RequirementsReader, inputs: ProjectInputs) -> None:
+    value = setting.value
     match setting.name:
         case "extra-index-url" | "only-binary" | "no-binary" | "all-releases" | "only-final":
             inputs.apply(f"--{setting.name}", value)
@@ -70,7 +71,7 @@ def _obey(setting: PipSetting, reader: RequirementsReader) -> None:
         case "constraint":
             reader.read(value, constraints=True)
         case "build-constraint":
-            of_file = replace(reader, inputs=Inputs()).read(value, constraints=True)
+            of_file = replace(reader, inputs=ProjectInputs()).read(value, constraints=True)
             inputs.build_constraints += [*of_file.constraints, *of_file.requirements]
         case "no-build-isolation":
             # pip stores this value as "isolate builds", so it is "no" that turns isolation off.
@@ -85,7 +86,7 @@ def _is_on(setting: PipSetting) -> bool:
     return setting.switch
 
 
-def _add_links(value: str, inputs: Inputs) -> None:
+def _add_links(value: str, inputs: ProjectInputs) -> None:
     place = os.path.expanduser(value)  # noqa: PTH111 - it may be a URL
     if "://" in place or place.startswith("file:") or os.path.lexists(place):
         inputs.find_links.append(place)
@@ -94,7 +95,9 @@ def _add_links(value: str, inputs: Inputs) -> None:
         inputs.warnings.append(f"pip's setting find-links names {value}, which does not exist")
 
 
-def with_pip_settings(own: Inputs, pip: Inputs, of_command: Sequence[_Choice] = ()) -> Inputs:
+def with_pip_settings(
+    own: ProjectInputs, pip: ProjectInputs, of_command: Sequence[_Choice] = ()
+) -> ProjectInputs:
     """Return inputs that also have pip's settings. Where the two disagree, `own` wins.
 
     `own` is from a `ProjectReader`, and `pip` from `read_pip_settings`. `of_command` has the
@@ -124,11 +127,13 @@ def with_pip_settings(own: Inputs, pip: Inputs, of_command: Sequence[_Choice] = 
         no_build_isolation=own.no_build_isolation or pip.no_build_isolation,
         config_settings=pip.config_settings + own.config_settings,
         warnings=own.warnings + pip.warnings,
-        ignored=list(own.ignored),
+        findings=list(own.findings),
     )
 
 
-def _choices(own: Inputs, pip: Inputs, of_command: Sequence[_Choice]) -> Inputs:
+def _choices(
+    own: ProjectInputs, pip: ProjectInputs, of_command: Sequence[_Choice]
+) -> ProjectInputs:
     """Return inputs with the formats and pre-releases of all. Later options undo earlier ones.
 
     The order is pip's settings, projects, the command line, and lines of requirements files. But as
@@ -139,14 +144,14 @@ def _choices(own: Inputs, pip: Inputs, of_command: Sequence[_Choice]) -> Inputs:
     return _applied([*pip.choices, *for_all, *of_command, *named, *own.choices_in_lines])
 
 
-def _applied(choices: Iterable[_Choice]) -> Inputs:
-    inputs = Inputs()
+def _applied(choices: Iterable[_Choice]) -> ProjectInputs:
+    inputs = ProjectInputs()
     for option, value in choices:
         inputs.apply(option, value)
     return inputs
 
 
-def _in_force(inputs: Inputs) -> list[_Choice]:
+def _in_force(inputs: ProjectInputs) -> list[_Choice]:
     """Return an option for each name, or ":all:", that has a format or a rule for pre-releases."""
     names = {
         "--no-binary": inputs.no_binary,

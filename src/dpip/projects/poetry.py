@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import UsageError
 from dpip.base.http.own_urls import is_of_any_setup
 from dpip.base.http.urls import index_root
+from dpip.projects.keys import POETRY_DEPENDENCY_KEYS, RELEASE_AGE, Effect
 from dpip.projects.model import (
     DEV_GROUP,
-    RELEASE_AGE,
     Indexes,
     NamedIndex,
     ProjectTool,
@@ -25,6 +25,7 @@ from dpip.projects.model import (
 from dpip.tools.files import (
     PROJECT_FILE,
     Table,
+    array,
     read_toml,
     rows,
     table,
@@ -36,7 +37,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.base.http.invitation import Invitation
-    from dpip.resolver.formats.requirements_txt import Inputs
+    from dpip.projects.inputs import ProjectInputs
 
 
 _PRIORITIES = ("default", "primary", "secondary", "supplemental", "explicit")
@@ -106,19 +107,29 @@ class _Poetry(ProjectTool):
         name = name_in_variables(name)
         return ("", "") if name == "PYPI" else login_in(environ, f"POETRY_HTTP_BASIC_{name}")
 
+    def stored_login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str] | None:
+        row = table(read_toml(poetry_folder(environ) / "auth.toml"), "http-basic", name)
+        if not row or name.lower() == "pypi":
+            return None
+        return str(row.get("username", "")), str(row.get("password", ""))
+
     def settings(self, path: Path, environ: Mapping[str, str]) -> dict[Path, Table]:
         files = (path.with_name("poetry.toml"), poetry_folder(environ) / "config.toml")
         return {each: read_toml(each) for each in files}
 
-    def add_limits(self, folder: Path, environ: Mapping[str, str], inputs: Inputs) -> None:
-        ignored = []
-        for path, settings in self.settings(folder / PROJECT_FILE, environ).items():
-            if table(settings, "solver").get("min-release-age"):
-                ignored.append(f"{path}: solver.min-release-age is ignored")
+    def add_limits(self, folder: Path, environ: Mapping[str, str], inputs: ProjectInputs) -> None:
+        from dpip.projects.inputs import Finding  # noqa: PLC0415 - slow, and only for resolving
+
+        path = folder / PROJECT_FILE
+        for file, settings in self.settings(path, environ).items():
+            if table(settings, "solver").get(RELEASE_AGE):
+                text = f"{file}: solver.{RELEASE_AGE} is ignored"
+                inputs.findings.append(Finding(text, RELEASE_AGE))
         if environ.get(name := "POETRY_SOLVER_MIN_RELEASE_AGE", "0") != "0":
-            ignored.append(f"the variable {name} is ignored")
-        inputs.ignored += ignored
-        inputs.setting_keys |= dict.fromkeys(ignored, RELEASE_AGE)
+            inputs.findings.append(Finding(f"the variable {name} is ignored", RELEASE_AGE))
+        for name, key in _ignored_additions(read_toml(path)):
+            text = f"{path}: {key} of tool.poetry.dependencies.{name} is ignored"
+            inputs.findings.append(Finding(text, key))
 
     def groups(self, pyproject: Table) -> list[str]:
         settings = table(pyproject, "tool", "poetry")
@@ -150,6 +161,23 @@ class _Poetry(ProjectTool):
 
 
 POETRY_PROJECTS = _Poetry()
+
+
+def _ignored_additions(pyproject: Table) -> Iterator[tuple[str, str]]:
+    """Yield name and key of what `[tool.poetry.dependencies]` adds to a project's metadata."""
+    project = table(pyproject, "project")
+    extras = table(project, "optional-dependencies")
+    lines = array(project, "dependencies") + [x for extra in extras for x in array(extras, extra)]
+    listed = {name_in_variables(re.split(r"[^\w.-]", str(line).strip())[0]) for line in lines}
+    entries = table(pyproject, "tool", "poetry", "dependencies")
+    for name, entry in entries.items():
+        for row in rows(entries, name) or [table(entry) or {"version": entry}]:
+            for key, value in row.items():
+                # Without `[project]`, the build puts all but this key into the metadata.
+                counts = name_in_variables(name) in listed or key == "allow-prereleases"
+                stops = POETRY_DEPENDENCY_KEYS.get(key, Effect.STOPS) is Effect.STOPS
+                if counts and stops and value not in ("*", False, []):
+                    yield name, key
 
 
 def poetry_dependencies(settings: Table) -> Iterator[tuple[str, Table]]:

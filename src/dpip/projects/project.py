@@ -11,21 +11,22 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from dpip.base.errors import UsageError
 from dpip.base.packages.requires_python import RequiresPython
 from dpip.projects.files import ProjectFiles
+from dpip.projects.inputs import Finding, ProjectInputs
+from dpip.projects.keys import RELEASE_AGE
 from dpip.projects.lookup import PROJECT_TOOLS, WITH_PYPROJECT, check_tool_is_certain, project_tool
-from dpip.projects.model import RELEASE_AGE, only_guides_resolving
-from dpip.projects.pip import indexes_of_pip
+from dpip.projects.model import only_guides_resolving
+from dpip.projects.pip import PIP_PROJECTS, indexes_of_pip
 from dpip.projects.pip_settings import with_pip_settings
 from dpip.projects.poetry import poetry_dependencies
 from dpip.projects.reader import is_project
 from dpip.projects.selection import Choice, choose
 from dpip.projects.settings import apply_settings
 from dpip.projects.setuptools_files import DynamicProject
-from dpip.projects.uv import UV_PROJECTS, metadata_of, script_of
+from dpip.projects.uv import UV_PROJECTS, check_no_skipped_index, metadata_of, script_of
 from dpip.projects.without_builds import read_everything, working_directory
 from dpip.projects.workspace import ProjectFolder
 from dpip.resolver.formats.read_locks import Lock
 from dpip.resolver.formats.read_locks import read as read_lock
-from dpip.resolver.formats.requirements_txt import Inputs
 from dpip.resolver.formats.toml_document import BadProject
 from dpip.simple.names import normalize
 from dpip.tools import is_lock
@@ -88,14 +89,14 @@ class UserProject:
         environ: Mapping[str, str] = os.environ,
         *,
         target: Target | None = None,
-        pip: Inputs | None = None,
+        pip: ProjectInputs | None = None,
         members: Sequence[str] = (),
         selection: Selection | None = None,
     ) -> None:
         self.path = path
         self.files = files or ProjectFiles()
         self.target = target
-        self.pip = pip or Inputs()
+        self.pip = pip or ProjectInputs()
         self._environ = environ
         self._wanted_members = members
         self._selection = selection
@@ -171,7 +172,7 @@ class UserProject:
         return read_lock(self.path.name, text, self.target, beside, parts=self.choice.parts)
 
     @cached_property
-    def requirements(self) -> list[tuple[Inputs, list[Path]]]:
+    def requirements(self) -> list[tuple[ProjectInputs, list[Path]]]:
         """The result of `read_everything` for any other file. Raises DynamicProject."""
         parts = read_everything(
             self.path,
@@ -186,9 +187,9 @@ class UserProject:
         return parts
 
     @cached_property
-    def settings(self) -> Inputs:
+    def settings(self) -> ProjectInputs:
         """The options with which it is installed, even if its requirements are not known."""
-        name, settings = self.path.name, Inputs()
+        name, settings = self.path.name, ProjectInputs()
         if not (is_lock(name) or name == self.tool.project_file != PROJECT_FILE):
             with suppress(DynamicProject):
                 return self.requirements[0][0]
@@ -197,13 +198,15 @@ class UserProject:
                 apply_settings(self.folder, settings, {}, for_uv_pip=False)
             except UsageError as error:
                 # uv may well understand it, and the keys after it have not been read.
-                settings.ignored.append(error.message)
+                settings.findings.append(Finding(error.message))
         self.reader.add_limits(self.path.parent, self._environ, settings)
         return with_pip_settings(settings, self.pip)
 
     @cached_property
     def indexes(self) -> Indexes:
         """Where its tool looks for packages, and the rule by which it chooses."""
+        if self.reader in (UV_PROJECTS, PIP_PROJECTS) and not is_lock(self.path.name):
+            check_no_skipped_index(self.path.absolute().parent, self._environ)
         if not self.tool.project_file:
             return indexes_of_pip(self.path, self.settings)
         self.check_links()
@@ -224,18 +227,19 @@ class UserProject:
     def not_understood(self) -> NotUnderstood:
         """What dpip does not obey in its files, and in the settings of its tool."""
         outside = self.ignored_settings if self.tool.project_file else {}
-        deciding = [*self.settings.ignored, *(f"{x} is not taken into account" for x in outside)]
-        others, keys = self.settings.warnings, self.settings.setting_keys
-        if not is_lock(self.path.name):
-            return NotUnderstood(deciding, others, [])
-        # Whether the lock file is current is another question, which `locks.py` answers.
-        for_builds = [line for line, key in keys.items() if key == RELEASE_AGE]
-        settled = {*for_builds, *(line for line, key in keys.items() if only_guides_resolving(key))}
-        return NotUnderstood(
-            [line for line in deciding if line not in settled],
-            [line for line in others if line not in settled],
-            for_builds,
-        )
+        findings, for_builds = self.settings.findings, []
+        if is_lock(self.path.name):
+            # Whether the lock file is current is another question, which `locks.py` answers.
+            for_builds = [finding.text for finding in findings if finding.key == RELEASE_AGE]
+            findings = [
+                finding
+                for finding in findings
+                if finding.key != RELEASE_AGE and not only_guides_resolving(finding.key or "")
+            ]
+        deciding = [finding.text for finding in findings if finding.severity == "stop"]
+        deciding += (f"{place} is not taken into account" for place in outside)
+        others = [finding.text for finding in findings if finding.severity == "warning"]
+        return NotUnderstood(deciding, [*self.settings.warnings, *others], for_builds)
 
     @cached_property
     def python(self) -> RequiresPython:

@@ -1,8 +1,8 @@
 """The reader of projects: requirements files, pyproject.toml, setuptools' files and scripts.
 
-Whatever is read is added to one `Inputs`. `dpip resolve` and `dpip pack` leave local folders to the
-resolver, which may build them. Commands that never run a project's code (`dpip prefetch`, mirrors)
-use `without_builds.py`, which puts the dependencies of such folders in their place.
+Whatever is read is added to one `ProjectInputs`. `dpip resolve` and `dpip pack` leave local folders
+to the resolver, which may build them. Commands that never run a project's code (`dpip prefetch`,
+mirrors) use `without_builds.py`, which puts the dependencies of such folders in their place.
 
 A project contributes three things, at different times:
 
@@ -18,6 +18,7 @@ docs/manual/resolving.md#project-files says which files and keys are obeyed.
 from __future__ import annotations
 
 import os
+import re
 from pathlib import Path, PurePath
 from typing import TYPE_CHECKING
 
@@ -26,14 +27,15 @@ from msgspec.structs import replace
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import is_on_web, path_of
 from dpip.base.secrets.url_secrets import bare_url
-from dpip.projects.settings import apply_settings
+from dpip.projects.inputs import ProjectInputs
+from dpip.projects.settings import OuterSettings, apply_settings
 from dpip.projects.setuptools_files import read_setuptools
 from dpip.projects.sources import sources_of_project
 from dpip.projects.workspace import ProjectFolder
 from dpip.resolver.formats import pyproject, requirements_txt
 from dpip.resolver.formats.pyproject import PROJECT_FILE, local_source, located
-from dpip.resolver.formats.requirements_txt import Inputs, RequirementsReader
-from dpip.resolver.formats.toml_document import BadProject, script_metadata
+from dpip.resolver.formats.requirements_txt import RequirementsReader
+from dpip.resolver.formats.toml_document import BadProject, TomlDocument, script_metadata
 from dpip.resolver.locations import file_url, project_folder
 from dpip.resolver.names import normalize
 from dpip.resolver.search.facts import PackageSource, Requirement
@@ -69,7 +71,7 @@ class ProjectReader:
     The methods raise UsageError with file and line. With `keep_going`, errors in lines of
     requirements files go to `inputs.problems` instead. Relative paths in those files start at
     `directory`. uv's settings are read as by `uv pip compile`, or else (`for_uv_pip=False`) as by
-    `uv sync`.
+    `uv sync`. Those outside of projects count only with `outer`.
     """
 
     def __init__(
@@ -80,13 +82,15 @@ class ProjectReader:
         *,
         keep_going: bool = False,
         for_uv_pip: bool = True,
+        outer: OuterSettings | None = None,
     ) -> None:
-        self.inputs = Inputs()
+        self.inputs = ProjectInputs()
         self.files = files
         self._directory = directory.absolute()
         self._environ = environ
         self._keep_going = keep_going
         self._for_uv_pip = for_uv_pip
+        self._outer = outer
         self._projects: dict[tuple[Path, str], _UsedParts] = {}
         """By folder, and by the name of a script: each script is a project of its own."""
         self._configured: list[tuple[Path, str]] = []
@@ -163,6 +167,12 @@ class ProjectReader:
             used.extras.update(wanted.extras)
             return
         name, parts = dependencies_of(project)
+        has_only_members = project.member_folders and project.document.find("project") is None
+        if may_build and has_only_members:
+            # For `uv lock` and `uv sync`, such a root stands for all its members.
+            for member in project.members.values():
+                given = UserRequirement(Requirement(member.name), f"{path}, dependencies")
+                used.requirements.append(given)
         known = [extra for extra in parts if extra]  # "" has the plain dependencies.
         extras = known if extras is None else [*map(normalize, extras)]
         if unknown := set(extras).difference(known):
@@ -183,10 +193,15 @@ class ProjectReader:
         used.groups |= included
         used.requirements += requirements
 
-    def add_script(self, path: str) -> None:
+    def add_script(self, path: str, *, needs_metadata: bool = True) -> None:
         """Add the requirements in the inline metadata of a script."""
         text, path = self.files.text(path), bare_url(path)
-        document = script_metadata(text, path)
+        # A block that is not closed must be an error, or its requirements would be lost.
+        has_metadata = re.search(r"(?m)^# /// script\s*$(?!\s# ///\s*$)", text)
+        if needs_metadata or has_metadata:
+            document = script_metadata(text, path)
+        else:
+            document = TomlDocument("", path)
         used = self._use(ProjectFolder(Path(path).parent, self.files, script=document))
         used.requirements += pyproject.listed(document, "dependencies")
         self._limit_python(path, document.get(str, "requires-python"))
@@ -216,15 +231,20 @@ class ProjectReader:
         inputs = self.inputs
         lists = inputs.constraints, inputs.overrides, inputs.build_constraints
         lengths_before = list(map(len, lists))
-        apply_settings(project, inputs, self._environ, for_uv_pip=self._for_uv_pip)
+        apply_settings(
+            project, inputs, self._environ, for_uv_pip=self._for_uv_pip, outer=self._outer
+        )
         # The constraints and overrides that this has added may have relative paths. These start at
         # the root, whose file has them, and not at the member that was named.
         for listed, start in zip(lists, lengths_before, strict=True):
             listed[start:] = (self._located(each, project.root, ()) for each in listed[start:])
 
-    def finish(self) -> Inputs:
+    def finish(self) -> ProjectInputs:
         """Return all that was read, with the sources for the extras and groups that are used."""
         inputs = self.inputs
+        if self._outer is not None and not self._configured:
+            without_project = TomlDocument("", "the command line")
+            self._apply_settings(ProjectFolder(self._directory, self.files, script=without_project))
         for used in self._projects.values():
             project = used.project
             project_sources = sources_of_project(project, self._environ, used.groups)
@@ -337,7 +357,7 @@ def folder_of(url: str) -> Path | None:
     return path if os.path.isdir(path) else None  # noqa: PTH112 - this raises nothing
 
 
-def to_request(inputs: Inputs, target: Target) -> ResolveRequest:
+def to_request(inputs: ProjectInputs, target: Target) -> ResolveRequest:
     """Return the request for one environment."""
     request = ResolveRequest(
         tuple(inputs.requirements),

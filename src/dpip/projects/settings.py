@@ -1,221 +1,269 @@
 """The settings of a project that change which versions are chosen.
 
-`tools/uv_merge.py` says which of uv's keys count, and `uv.py` which indexes it asks. This
-module checks their values, and turns them into `Inputs`.
-
-Each key of uv is obeyed, or has no effect on a resolution, or is named in `Inputs.ignored`
-because it would change the result. Any other gives a warning, so new keys do not pass in silence.
-docs/manual/resolving.md#project-files lists them.
+This is the one reader of uv's settings. `tools/uv_merge.py` says which of them count, `uv.py` which
+indexes uv asks, and `keys.py` what each key means to dpip. This module checks their values, and
+adds them to the inputs. What is not obeyed becomes a `Finding`.
 """
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from dpip.base.errors import UsageError
+from dpip.base.http.urls import index_root
+from dpip.projects.files import ProjectFiles
 from dpip.projects.indexes import note_index
+from dpip.projects.inputs import Finding, ProjectInputs, Severity
+from dpip.projects.keys import INDEX_KEYS, PDM_RESOLUTION_KEYS, UV_KEYS, Effect
 from dpip.projects.lookup import PROJECT_TOOLS
-from dpip.projects.uv import UV_PROJECTS, asked_indexes, declared_indexes, default_index
+from dpip.projects.uv import (
+    UV_PROJECTS,
+    asked_indexes,
+    check_no_skipped_index,
+    declared_indexes,
+    default_index,
+    has_foreign_proxy,
+)
 from dpip.projects.workspace import UV
 from dpip.resolver import dates
 from dpip.resolver.formats import pyproject, requirement
-from dpip.resolver.formats.requirements_txt import Inputs, apply_names
-from dpip.resolver.formats.toml_document import dotted
+from dpip.resolver.formats.requirements_txt import apply_names, parse_hash
+from dpip.resolver.formats.toml_document import TomlDocument, dotted
 from dpip.resolver.locations import relative_path
 from dpip.resolver.names import normalize
 from dpip.resolver.search.index_rule import INDEX_STRATEGIES
 from dpip.resolver.search.request import ALL, NEVER, RESOLUTIONS
-from dpip.tools.uv_merge import OF_PROJECTS, UvSettings
-from dpip.tools.uv_settings import settings_file_in
+from dpip.tools.uv_merge import OF_PROJECTS, UvSetting, UvSettings
+from dpip.tools.uv_settings import settings_file_in, settings_of_uv
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Collection, Mapping
 
     from dpip.projects.model import NamedIndex
     from dpip.projects.workspace import ProjectFolder
-    from dpip.resolver.formats.toml_document import Keys, TomlDocument
+    from dpip.resolver.formats.toml_document import Keys
     from dpip.resolver.search.request import UserRequirement
 
-READ_ELSEWHERE = frozenset(
-    {"sources", "workspace", "package", "dev-dependencies", "dependency-groups", "index", "pip"}
-)
-WITHOUT_EFFECT = frozenset(
-    [
-        "add-bounds",
-        "allow-empty-requirements",
-        "annotation-style",
-        "audit",
-        "break-system-packages",
-        "build-backend",
-        "cache-dir",
-        "cache-keys",
-        "check-url",
-        "compile-bytecode",
-        "concurrent-builds",
-        "concurrent-downloads",
-        "concurrent-installs",
-        "conflicts",
-        "custom-compile-command",
-        "default-groups",
-        "emit-index-annotation",
-        "emit-marker-expression",
-        "keyring-provider",
-        "link-mode",
-        "managed",
-        "native-tls",
-        "no-cache",
-        "no-header",
-        "no-strip-extras",
-        "prefix",
-        "preview",
-        "preview-features",
-        "publish-url",
-        "pypy-install-mirror",
-        "python-downloads",
-        "python-downloads-json-url",
-        "python-install-mirror",
-        "python-preference",
-        "reinstall",
-        "reinstall-package",
-        "required-version",
-        "strict",
-        "system",
-        "system-certs",
-        "target",
-        "tls-ca-store",
-        "trusted-publishing",
-        "verify-hashes",
-    ]
-)
 _LISTS = frozenset(
     {"extra-index-url", "no-binary", "only-binary"}
     | {"no-binary-package", "no-build-package", "no-sources-package"}
 )
-DECIDING = frozenset(
-    {"dependency-metadata", "torch-backend", "fork-strategy", "upgrade", "upgrade-package"}
-    | {"python", "python-version", "python-platform", "universal", "no-deps", "no-emit-package"}
-    | {"extra", "all-extras", "group", "exclude-newer"}
-    | {"overrides", "excludes", "allow-prereleases", "no-binary", "only-binary", "prefer-binary"}
-)
-"""Where dpip does not obey one of these keys, the tool would choose other packages."""
 _PDM_RESOLUTION = ("tool", "pdm", "resolution")
-_OBEYED_OF_PDM = {"respect-source-order", "exclude-newer", "exclude-newer-override"}
-_AS_DPIP_DOES = {"fork-strategy": "requires-python"}
-INDEX_KEYS = frozenset(
-    [
-        "name",
-        "url",
-        "default",
-        "explicit",
-        "format",
-        "priority",
-        "type",
-        "include_packages",
-        "exclude_packages",
-        "username",
-        "password",
-        "authenticate",
-        "cache-control",
-        "publish-url",
-        "hash-algorithm",
-    ]
-)
-"""The keys of an index that are obeyed, or have no effect."""
+_DEFAULTS = {"fork-strategy": "requires-python"}
+_OF_LOCKS = frozenset({"environments", "required-environments", "minimum-libc-version"})
+"""uv.toml cannot have these keys, so they count beside it, as for `uv lock`."""
+
+
+class OuterSettings(msgspec.Struct):
+    """uv's settings outside of the projects among the inputs, for one `ProjectReader`.
+
+    They are the variables, the files of the user and the system, and the nearest file in or above
+    the folder of each project and the working directory. Each applies once.
+    """
+
+    environ: Mapping[str, str]
+    stands_for_default: Callable[[str], bool]
+    """Returns whether an index offers the packages that the command gets without any setting."""
+    has_main_index: bool
+    """Whether an option names the default index, which then replaces that of these settings."""
+    applied: set[str] = set()
+    """The real paths of the files that count already."""
+
+    def take_files(self, root: ProjectFolder, own: Path) -> list[Path]:
+        """Return the files that apply behind a project's `own`, by priority. Raises UsageError."""
+        self.applied.add(os.path.realpath(own))
+        found: list[Path] = []
+        for folder in (root.folder, Path.cwd()):
+            check_no_skipped_index(folder, self.environ)
+            root.files.check_uv_settings(folder)
+            found += settings_of_uv((), folder, self.environ).files
+        # Both searches end with the files of the user and the system, which have to stay last.
+        ordered = reversed(dict.fromkeys(reversed(found)))
+        new = [path for path in ordered if os.path.realpath(path) not in self.applied]
+        self.applied.update(map(os.path.realpath, new))
+        return new
 
 
 def apply_settings(
-    project: ProjectFolder, inputs: Inputs, environ: Mapping[str, str], *, for_uv_pip: bool
+    project: ProjectFolder,
+    inputs: ProjectInputs,
+    environ: Mapping[str, str],
+    *,
+    for_uv_pip: bool,
+    outer: OuterSettings | None = None,
 ) -> None:
-    """Add the settings of a project's workspace to `inputs`. Raises BadProject.
+    """Add the settings of a project's workspace to `inputs`. Raises UsageError.
 
-    uv's are read as by `uv pip compile`, or else as by `uv sync`. `environ` is for the credentials
-    of indexes.
+    uv's are read as by `uv pip compile`, or else as by `uv sync`, and merged with the `outer` ones.
+    `environ` is for the credentials of indexes.
     """
     root = project.root
-    own = of_uv = _File(root.folder / pyproject.PROJECT_FILE, root.document, inputs)
-    if not root.is_script:
-        path = settings_file_in(root.folder)
-        inputs.uv_settings_files.append(str(path))
-        if path != own.path:
-            of_uv = _File(path, root.files.document(path), inputs)
+    own = of_uv = _File(root.folder / Path(root.document.name).name, root.document, inputs, UV)
+    if not root.is_script and (path := settings_file_in(root.folder)) != own.path:
+        of_uv = _File(path, root.files.document(path), inputs, ())
+    files, variables = {of_uv.path: of_uv}, {}
+    if outer is not None:
+        variables = {} if outer.applied else dict(outer.environ)
+        for path in outer.take_files(root, of_uv.path):
+            keys = UV if path.name == pyproject.PROJECT_FILE else ()
+            # The user's file may be a link, which the limits on a clone's files would forbid.
+            files[path] = _File(path, ProjectFiles().document(path), inputs, keys, is_outer=True)
     merged = UvSettings(
-        {of_uv.path: of_uv.document.get(dict, *of_uv.uv_table)},
-        {},
+        {path: file.document.get(dict, *file.uv_table) for path, file in files.items()},
+        variables,
         is_for_pip=for_uv_pip,
         root={own.path: own.document.get(dict, *UV)},
     )
-    _apply_uv_keys(merged, of_uv, own)
+    places = _Places(merged, {own.path: own, **files}, inputs)
+    places.apply_keys()
+    places.add_formats()
     if project is not root:
-        member = _File(project.folder / pyproject.PROJECT_FILE, project.document, inputs)
+        member = _File(project.folder / pyproject.PROJECT_FILE, project.document, inputs, UV)
         _read_index_rows(member, environ, has_uv_settings=False)
-    _add_uv_indexes(of_uv, merged)
-    if of_uv is not own:
-        _read_index_rows(of_uv, environ, has_uv_settings=True)
-    _read_index_rows(own, environ, has_uv_settings=of_uv is own)
-    for key in sorted(root.document.get(dict, *_PDM_RESOLUTION).keys() - _OBEYED_OF_PDM):
-        own.warn((*_PDM_RESOLUTION, key))
+    places.add_indexes(environ, outer)
+    for file in places.files.values():
+        _read_index_rows(file, environ, has_uv_settings=file.path in files)
+    if root.sourced_names or project.sourced_names:
+        places.refuse_moved_indexes()
+    for key, value in root.document.get(dict, *_PDM_RESOLUTION).items():
+        if value and PDM_RESOLUTION_KEYS.get(key) is not Effect.OBEYED:
+            own.report((*_PDM_RESOLUTION, key))
+
+
+class _Variable(TomlDocument):
+    """A variable of uv, as a document with the one key that it stands for."""
+
+    def __init__(self, setting: UvSetting) -> None:
+        super().__init__("", f"the variable {setting.variable}")
+        self.data = {setting.key: setting.value}
+
+    def origin(self, keys: Keys) -> str:
+        return self.name
 
 
 class _File(msgspec.Struct):
-    """A pyproject.toml or a uv.toml, and the inputs that get its settings."""
+    """A file or a variable with settings, and the inputs that get them."""
 
     path: Path
     document: TomlDocument
-    inputs: Inputs
+    inputs: ProjectInputs
+    uv_table: Keys
+    is_outer: bool = False
 
-    @property
-    def uv_table(self) -> Keys:
-        return UV if self.path.name == pyproject.PROJECT_FILE else ()
-
-    def warn(self, keys: Keys, effect: str = "is ignored") -> None:
-        """Note a key that is not obeyed. One of `DECIDING` changes the result."""
-        if keys[-1] in DECIDING and self.document.find(*keys):
-            self.ignore(keys, effect)
-        else:
-            self.inputs.warnings.append(self._line(keys, effect))
-
-    def ignore(self, keys: Keys, effect: str = "is ignored") -> None:
-        """Note that the result may differ from the tool's because of a key."""
-        self.inputs.ignored.append(self._line(keys, effect))
-
-    def _line(self, keys: Keys, effect: str) -> str:
-        line = f"{self.document.origin(keys)}: {dotted(keys)} {effect}"
+    def report(self, keys: Keys, effect: str = "is ignored", severity: Severity = "stop") -> None:
+        """Note a key that is not obeyed."""
+        text = f"{self.document.origin(keys)}: {dotted(keys)} {effect}"
         # The last of the keys may be a position in a list.
-        self.inputs.setting_keys[line] = [key for key in keys if isinstance(key, str)][-1]
-        return line
+        name = [key for key in keys if isinstance(key, str)][-1]
+        self.inputs.findings.append(Finding(text, name, self.document.find(*keys), severity))
 
     def add_link(self, place: str) -> None:
-        """Add a value of --find-links. A path starts at the project."""
+        """Add a value of --find-links. A path starts at the file."""
         if "://" not in place:
             place = relative_path(self.path.parent / place, Path.cwd())
         self.inputs.find_links.append(place)
 
-    def set_default_index(self, url: str, keys: Keys) -> None:
-        self.inputs.index_url = self.inputs.index_url or url
-        if self.inputs.index_url != url:
-            self.ignore(keys, "is ignored as the default index: an earlier input names another one")
+
+class _Places(msgspec.Struct):
+    """The merged settings of uv, and the files in which they are written."""
+
+    merged: UvSettings
+    files: dict[Path, _File]
+    inputs: ProjectInputs
+
+    def file_of(self, setting: UvSetting) -> _File:
+        if setting.file is not None:
+            return self.files[setting.file]
+        # A path in a variable starts at the working directory.
+        path = Path.cwd() / setting.variable
+        return _File(path, _Variable(setting), self.inputs, (), is_outer=True)
+
+    def report(self, setting: UvSetting, effect: str, severity: Severity = "stop") -> None:
+        file = self.file_of(setting)
+        file.report((*file.uv_table, *setting.keys), effect, severity)
+
+    def apply_keys(self) -> None:
+        for setting in self.merged.written:
+            if setting.file is None and setting.key in OF_PROJECTS:
+                continue  # These variables name files, which the command reads like its options.
+            file = self.file_of(setting)
+            is_replaced = setting.file is not None and setting.file not in self.merged.files
+            counts = setting in self.merged.in_force or (is_replaced and setting.key in _OF_LOCKS)
+            # uv refuses an invalid value even if another one overrides it.
+            inputs = self.inputs if counts else ProjectInputs()
+            reader = _UvKeys(file.path, file.document, inputs, file.uv_table, merged=self.merged)
+            reader.apply((*file.uv_table, *setting.keys))
+            if is_replaced and not counts:
+                effect = "is ignored: as for `uv pip compile`, uv.toml replaces [tool.uv]"
+                self.report(setting, effect, "warning")
+
+    def add_formats(self) -> None:
+        """Add which packages have no wheels, no builds or no sources."""
+        no_binary, no_build, no_sources = (
+            [name if name == ALL else normalize(name) for name in self.merged.packages(key)]
+            for key in ("no-binary", "no-build", "no-sources")
+        )
+        apply_names(",".join(no_sources), self.inputs.no_sources, [])
+        # For uv, a name always comes before all packages. For pip, the later option wins.
+        options = [("--only-binary", no_build), ("--no-binary", no_binary)]
+        for option, names in sorted(options, key=lambda pair: ALL not in pair[1]):
+            self.inputs.apply(option, ",".join(names))
+        if both := sorted({*no_binary} & {*no_build}):
+            effect = f"is ignored for {', '.join(both)}: with no-binary, it would leave no file"
+            for setting in self.merged.in_force:
+                if setting.key in {"no-build", "no-build-package", "only-binary"} and setting.value:
+                    self.report(setting, effect)
+
+    def add_indexes(self, environ: Mapping[str, str], outer: OuterSettings | None) -> None:
+        """Add the indexes that uv asks for any package."""
+        inputs, default = self.inputs, default_index(self.merged)
+        asked = asked_indexes(self.merged)
+        if default and default.is_flat and len(asked) == 1:
+            inputs.no_index |= not (inputs.index_url or inputs.extra_index_urls)
+        # In the last place, such an index changes nothing. Before another one, it hides packages.
+        while outer and asked and self.file_of(asked[-1].setting).is_outer:
+            is_replaced = asked[-1].is_default and outer.has_main_index
+            if not (is_replaced or outer.stands_for_default(asked[-1].url)):
+                break
+            if asked.pop() == default:
+                default = None
+        for index in asked:
+            note_index(index, inputs, environ)
+            if index.is_flat:
+                self.file_of(index.setting).add_link(index.url)
+                if not inputs.no_index:
+                    effect = "is read like --find-links: a newer version on an index wins"
+                    self.report(index.setting, effect)
+            elif not index.is_default:
+                inputs.extra_index_urls.append(index.url)
+        if outer:
+            # uv asks the indexes of its settings before those of requirements files.
+            in_lines = {url for _, url in inputs.index_lines}
+            inputs.extra_index_urls.sort(key=in_lines.__contains__)
+        if default and not default.is_flat:
+            inputs.index_url = inputs.index_url or default.url
+            if index_root(inputs.index_url) != index_root(default.url):
+                effect = "is ignored as the default index: an earlier input names another one"
+                self.report(default.setting, effect)
+
+    def refuse_moved_indexes(self) -> None:
+        """Report each variable that gives another URL to an index which a source may name."""
+        rows = [
+            index
+            for file in self.files.values()
+            for index in UV_PROJECTS.declared(file.path, file.document.data)
+        ]
+        for index in declared_indexes(self.merged):
+            urls = {index_root(row.url) for row in rows if row.name and row.name == index.name}
+            if index.file is None and urls - {index_root(index.url)}:
+                self.report(index.setting, f"is ignored for the sources that name {index.name}")
 
 
-def _apply_uv_keys(merged: UvSettings, of_uv: _File, own: _File) -> None:
-    """Apply the keys of uv's file, and those of `own` pyproject.toml that count beside it."""
-    in_force = {(each.file, each.keys) for each in merged.in_force}
-    for setting in merged.written:
-        file = of_uv if setting.file == of_uv.path else own
-        keys = (*file.uv_table, *setting.keys)
-        # uv.toml cannot have the environments, so they count beside it, as for `uv lock`.
-        is_environments = setting.key.endswith("environments") and file is not of_uv
-        counts = is_environments or (setting.file, setting.keys) in in_force
-        # uv refuses an invalid value even if another one overrides it.
-        _UvKeys(file.path, file.document, file.inputs if counts else Inputs(), merged).apply(keys)
-        if not counts and setting.key in OF_PROJECTS and file is not of_uv:
-            own.warn(keys, "is ignored: as for `uv pip compile`, uv.toml replaces [tool.uv]")
-    _UvKeys(of_uv.path, of_uv.document, of_uv.inputs, merged).add_formats()
-
-
-class _UvKeys(_File):
+class _UvKeys(_File, kw_only=True):
     """Checks and applies uv's keys in one file."""
 
     merged: UvSettings
@@ -243,16 +291,15 @@ class _UvKeys(_File):
                 inputs.environments += self.markers(keys)
             case "required-environments":
                 inputs.required_environments += self.markers(keys)
-            # The next three only check types: these keys count together, in `_add_uv_indexes` and
-            # `add_formats`.
+            # The next three only check types: these keys count together, in `_Places`.
             case "index-url":
                 document.get(str, *keys)
             case "no-binary" | "no-build" | "no-sources" if not isinstance(value, list):
                 document.get(bool, *keys)
             case key if key in _LISTS:
                 self.strings(keys)
-            case "index-strategy" if value in INDEX_STRATEGIES:
-                inputs.index_strategy = value
+            case "index-strategy":
+                inputs.index_strategy = self.choice(keys, INDEX_STRATEGIES)
             case "find-links":
                 for place in self.strings(keys):
                     self.add_link(place)
@@ -264,51 +311,45 @@ class _UvKeys(_File):
                 self.prerelease(keys, ALL)
             case "prerelease-package":
                 for name in document.get(dict, *keys):
-                    self.prerelease((*keys, name), normalize(name))
+                    if normalize(name) not in (*inputs.all_releases, *inputs.only_final):
+                        self.prerelease((*keys, name), normalize(name))
             case "resolution":
-                if document.get(str, *keys) not in RESOLUTIONS:
-                    raise UsageError(f"resolution must be one of {', '.join(RESOLUTIONS)}")
-                inputs.resolution = value
+                inputs.resolution = self.choice(keys, RESOLUTIONS)
             case "exclude-newer":
-                inputs.exclude_newer = NEVER if value is False else dates.date(str(value))
+                inputs.exclude_newer = _cutoff(value)
             case "exclude-newer-package":
                 for name, date in document.get(dict, *keys).items():
-                    limit = NEVER if date is False else dates.date(str(date))
-                    inputs.exclude_newer_packages.setdefault(normalize(name), limit)
+                    inputs.exclude_newer_packages.setdefault(normalize(name), _cutoff(date))
             case "config-settings":
                 for name, given in document.get(dict, *keys).items():
                     values = given if isinstance(given, list) else [given]
                     inputs.config_settings += [f"{name}={each}" for each in values]
-            case key if key not in READ_ELSEWHERE | WITHOUT_EFFECT:
-                if value not in (_AS_DPIP_DOES.get(str(key)), False, [], {}):
-                    self.warn(keys)
+            case "proxy-index":
+                if has_foreign_proxy(value):
+                    self.report(keys, "is ignored: dpip would ask the index, and not its mirror")
+            case key if value not in (_DEFAULTS.get(str(key)), False, [], {}):
+                effect = UV_KEYS.get(str(key), Effect.WARNS)
+                if effect not in {Effect.OBEYED, Effect.HARMLESS}:
+                    self.report(keys, severity="warning" if effect is Effect.WARNS else "stop")
+
+    def choice(self, keys: Keys, choices: Collection[str]) -> Any:
+        if (value := self.document.get(str, *keys)) not in choices:
+            raise UsageError(f"{keys[-1]} must be one of {', '.join(choices)}")
+        return value
 
     def strings(self, keys: Keys) -> list[str]:
         return [text for _, text in self.document.items(str, *keys)]
 
-    def add_formats(self) -> None:
-        """Add which packages have no wheels, no builds or no sources."""
-        no_binary, no_build, no_sources = (
-            [name if name == ALL else normalize(name) for name in self.merged.packages(key)]
-            for key in ("no-binary", "no-build", "no-sources")
-        )
-        apply_names(",".join(no_sources), self.inputs.no_sources, [])
-        # For uv, a name always comes before all packages. For pip, the later option wins.
-        options = [("--only-binary", no_build), ("--no-binary", no_binary)]
-        for option, names in sorted(options, key=lambda each: ALL not in each[1]):
-            self.inputs.apply(option, ",".join(names))
-        if both := sorted({*no_binary} & {*no_build}):
-            effect = f"is ignored for {', '.join(both)}: with no-binary, it would leave no file"
-            for setting in self.merged.in_force:
-                if setting.key in {"no-build", "no-build-package", "only-binary"} and setting.value:
-                    self.ignore((*self.uv_table, *setting.keys), effect)
-
     def requirements(self, keys: Keys) -> list[UserRequirement]:
-        """Return a list of requirements. Tables, which are for one dependent, are ignored."""
+        """Return a list of requirements. A rule about one dependent is reported."""
         requirements = []
         for at, item in self.document.items(object, *keys):
-            if isinstance(item, dict):
-                self.ignore(at)
+            if isinstance(item, dict) and item.keys() - {"hashes"} == {"requirement"}:
+                given = pyproject.requirement_at(self.document, (*at, "requirement"))
+                hashes = map(parse_hash, self.strings((*at, "hashes")))
+                requirements.append(msgspec.structs.replace(given, hashes=tuple(hashes)))
+            elif isinstance(item, dict):
+                self.report(at)
             else:
                 requirements.append(pyproject.requirement_at(self.document, at))
         return requirements
@@ -323,46 +364,41 @@ class _UvKeys(_File):
         if mode in {"allow", "disallow"}:
             (inputs.all_releases if mode == "allow" else inputs.only_final).append(name)
         elif mode not in {"if-necessary", "if-necessary-or-explicit"}:
-            self.ignore(keys)
+            self.report(keys)
         elif name != ALL and self.merged.value("prerelease") in ("allow", "disallow"):
             # pip's options cannot except a package from their rule without giving it the other one.
-            self.ignore(keys)
+            self.report(keys)
 
 
-def _add_uv_indexes(file: _File, merged: UvSettings) -> None:
-    """Add the indexes that uv asks for any package."""
-    inputs, default = file.inputs, default_index(merged)
-    if default and default.is_flat and len(declared_indexes(merged)) == 1:
-        inputs.no_index |= not (inputs.index_url or inputs.extra_index_urls)
-    for index in asked_indexes(merged):
-        if index.is_flat:
-            file.add_link(index.url)
-            if not inputs.no_index:
-                effect = "is read like --find-links: a newer version on an index wins"
-                file.ignore((*file.uv_table, *index.setting.keys), effect)
-        elif not index.is_default:
-            inputs.extra_index_urls.append(index.url)
-    if default and not default.is_flat:
-        file.set_default_index(default.url, (*file.uv_table, *default.setting.keys))
+def _cutoff(value: object) -> float:
+    """Return the time that a value of `exclude-newer` stands for. Raises UsageError."""
+    return NEVER if value in (False, "false") else dates.date(str(value))
 
 
 def _read_index_rows(file: _File, environ: Mapping[str, str], *, has_uv_settings: bool) -> None:
     """Check the rows of indexes that a file has for any tool, and add the credentials of uv's."""
     document = file.document
-    for reader in PROJECT_TOOLS:
-        if not (table_keys := reader.index_tables.get(file.path.name)):
+    # A script and the file of UV_CONFIG_FILE may have any name.
+    path = file.path.parent / (pyproject.PROJECT_FILE if file.uv_table else "uv.toml")
+    for reader in [UV_PROJECTS] if file.is_outer else PROJECT_TOOLS:
+        if not (table_keys := reader.index_tables.get(path.name)):
             continue
         for depth in range(1, len(table_keys)):
             document.get(dict, *table_keys[:depth])  # `[[tool.poetry]]` would hide its sources.
-        indexes = reader.declared(file.path, document.data)
+        indexes = reader.declared(path, document.data)
         for (keys, row), index in zip(
             list(document.items(dict, *table_keys)), indexes, strict=True
         ):
+            if file.is_outer and index.is_explicit and not index.is_default:
+                continue  # Only the sources of its own project can name it.
             for key in ("name", "url", "priority", "username", "password"):
                 document.get(str, *keys, key)
-            for key in sorted(row.keys() - INDEX_KEYS):
-                if (key, row[key]) != ("verify_ssl", True):
-                    file.warn((*keys, key))
+            for key, value in row.items():
+                effect = INDEX_KEYS[reader.tool.name].get(key, Effect.STOPS)
+                if effect is Effect.STOPS and value not in ([], {}):
+                    file.report((*keys, key))
+                elif effect is Effect.WARNS and value is not True:
+                    file.report((*keys, key), severity="warning")
             if reader is UV_PROJECTS:
                 _read_uv_row(file, keys, index, environ, has_uv_settings=has_uv_settings)
 
@@ -378,11 +414,9 @@ def _read_uv_row(
     note_index(index, file.inputs, environ)
     if index.is_explicit:
         if index.is_default and has_uv_settings:
-            file.ignore((*keys, "default"), "is ignored for an explicit index")
+            file.report((*keys, "default"), "is ignored for an explicit index")
     elif not has_uv_settings:
-        file.inputs.index_warnings.append(
-            f"{document.origin(keys)}: {dotted(keys)} is used only for the sources that"
-            " name it: uv takes its settings from another file"
-        )
+        effect = "is used only for the sources that name it: uv's settings are in another file"
+        file.report(keys, effect, "note")
     elif not (index.is_flat or index.url.startswith(("http://", "https://", "${"))):
         raise document.error(keys, f"dpip cannot read the index {index.name!r}")

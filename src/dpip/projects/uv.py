@@ -17,6 +17,8 @@ from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import UsageError
 from dpip.base.files.text import text_of
+from dpip.base.http.own_urls import SETUP_PREFIX, is_of_any_setup
+from dpip.projects.keys import INDEX_KEYS, Effect
 from dpip.projects.model import (
     Indexes,
     NamedIndex,
@@ -24,8 +26,11 @@ from dpip.projects.model import (
     is_deciding,
     login_in,
     name_in_variables,
+    only_guides_resolving,
 )
 from dpip.resolver.formats.toml_document import script_metadata
+from dpip.tools import is_lock
+from dpip.tools.calls import Call
 from dpip.tools.files import (
     PROJECT_FILE,
     Table,
@@ -34,7 +39,12 @@ from dpip.tools.files import (
 )
 from dpip.tools.uv import UV
 from dpip.tools.uv_merge import UvSetting, UvSettings, is_variable_on
-from dpip.tools.uv_settings import possible_settings, settings_file_in, settings_of_uv
+from dpip.tools.uv_settings import (
+    possible_settings,
+    settings_file_in,
+    settings_of_call,
+    settings_of_uv,
+)
 from dpip.tools.uv_workspace import workspace_root
 
 if TYPE_CHECKING:
@@ -48,6 +58,7 @@ if TYPE_CHECKING:
 SETUP_INDEX_PREFIX = "dpip-public"
 """The prefix of the index names that `dpip setup` writes into uv's settings."""
 _INDEX_KEYS = ("index", "extra-index-url", "index-url")
+_OTHER_PLACE_KEYS = ("find-links", "no-index", "proxy-index")
 _STRATEGIES: tuple[IndexStrategy, ...] = ("first-index", "unsafe-first-match", "unsafe-best-match")
 _CONFIG_VARIABLES = ("UV_NO_CONFIG", "UV_CONFIG_FILE")
 
@@ -112,6 +123,7 @@ class _Uv(ProjectTool):
             yield f"{lock}, the lock file of a script without .py,", text_of(lock)
         folder = path.parent
         settings, root = settings_of_uv((), folder, environ), root_folder(folder)
+        yield from foreign_proxies(settings)
         own = settings_of_uv((), folder, {**environ, **dict.fromkeys(_CONFIG_VARIABLES, "")}).files
         own_file = settings_file_in(root)
         if own_file not in settings.files and any(map(is_deciding, own.get(own_file, ()))):
@@ -124,6 +136,10 @@ class _Uv(ProjectTool):
             file, variable = index.setting.file, index.setting.variable
             if index.is_flat and not index.is_explicit and file != own_file:
                 yield f"the flat index in {file or variable}", index.url
+            if file != own_file and not index.is_explicit:
+                for key, value in _stopping_keys(index).items():
+                    if not (is_lock(path.name) and only_guides_resolving(key)):
+                        yield f"{key} of an index in {file}", value
             # Such a variable also moves the packages that have this index as their source.
             named = (each for each in of_project if each.name == index.name)
             if variable and index.name and any(each.url != index.url for each in named):
@@ -147,6 +163,52 @@ UV_PROJECTS = _Uv()
 def settings_of_uv_pip(folder: Path, environ: Mapping[str, str]) -> UvSettings:
     """Return the settings with which `uv pip` would install a file of pip."""
     return settings_of_uv((), folder.absolute(), environ).for_pip()
+
+
+def check_no_skipped_index(folder: Path, environ: Mapping[str, str]) -> None:
+    """Raise UsageError if uv would take an index from a file that dpip's search passes over."""
+    trusted = settings_of_uv((), folder, environ).files
+    for path, settings in settings_of_call(
+        Call(), folder, environ, with_foreign=True
+    ).files.items():
+        of_file = UvSettings({path: settings}, {})
+        keys = {setting.key for setting in of_file.written}
+        if path not in trusted and not keys.isdisjoint((*_INDEX_KEYS, *_OTHER_PLACE_KEYS)):
+            raise UsageError(
+                f"uv would take indexes from {path}, which another user has put into a folder that"
+                " all can write",
+                hint=f"if you trust that file, copy it to {folder}; else have it removed",
+            )
+
+
+def has_foreign_proxy(value: Any) -> bool:
+    """Return whether a value of `proxy-index` has an entry that `dpip setup` did not write."""
+    for entry in value if isinstance(value, list) else [value]:
+        if isinstance(entry, dict):
+            name, url = str(entry.get("name")), str(entry.get("url"))
+        else:
+            name, _, url = str(entry).partition("=")
+        # A node may listen on another address than the loopback.
+        is_of_node = name.startswith("dpip") and f"{SETUP_PREFIX}/upstream/" in url
+        if not (is_of_node or is_of_any_setup(url)):
+            return True
+    return False
+
+
+def foreign_proxies(settings: UvSettings) -> Iterator[tuple[str, Any]]:
+    """Yield place and value of each `proxy-index` that `dpip setup` did not write."""
+    for setting in settings.in_force:
+        if setting.key == "proxy-index" and has_foreign_proxy(setting.value):
+            yield f"proxy-index in {setting.file or setting.variable}", setting.value
+
+
+def _stopping_keys(index: NamedIndex) -> Table:
+    """Return the keys in the row of an index that dpip does not obey, with their values."""
+    value = index.setting.value
+    written = map(table, value if isinstance(value, list) else [])
+    row = next((row for row in written if row.get("url") == index.url), {})
+    effects = INDEX_KEYS[UV.name]
+    return {key: row[key] for key in row if effects.get(key, Effect.STOPS) is Effect.STOPS}
 
 
 def python_preference(folder: Path, environ: Mapping[str, str]) -> str:

@@ -52,8 +52,8 @@ from dpip.simple.filenames import release_of
 from dpip.simple.names import wheel_name
 
 if TYPE_CHECKING:
+    from dpip.projects.inputs import ProjectInputs
     from dpip.resolver.formats.read_locks import Parts
-    from dpip.resolver.formats.requirements_txt import Inputs
     from dpip.resolver.markers.environment import Target
 
 __all__ = [
@@ -87,20 +87,20 @@ def read_everything(
     target: Target | None,
     *,
     with_archives: bool = False,
-    pip: Inputs | None = None,
+    pip: ProjectInputs | None = None,
     chosen: Parts | None = None,
-) -> list[tuple[Inputs, list[Path]]]:
+) -> list[tuple[ProjectInputs, list[Path]]]:
     """Return what a file requires of indexes, and the local projects that an install builds.
 
     The first element has all extras and groups of a project. If there are any, the second has none
     of them, and one for each follows, because they may exclude each other. Errors of single lines
-    are in `Inputs.problems`; others raise UsageError.
+    are in `ProjectInputs.problems`; others raise UsageError.
 
     Args:
         path: A requirements file, a script, or a project file such as pyproject.toml.
         target: The Python and the platform to install for; None for all environments.
         with_archives: Whether requirements on the URLs of archives are kept, and those on git
-            repositories are put into `Inputs.repositories`.
+            repositories are put into `ProjectInputs.repositories`.
         pip: The result of `read_pip_settings`, if it is pip that installs the file.
         chosen: The extras and groups of a project, if the only element is to have just these.
     """

@@ -49,7 +49,7 @@ def _invalid(text: str) -> UsageError:
 
 def _before_now(text: str) -> float | None:
     try:
-        age = parse_duration(text)
+        age = parse_duration(text.strip().removesuffix(" ago").replace(",", " "))
     except UsageError:
         return None
     if text.strip().lower() in {"", *OFF}:

@@ -126,7 +126,7 @@ class Routes:
 
 def _normalized(pattern: str) -> str:
     name = pattern.removesuffix(_ANY).rstrip("-_.") if pattern.endswith(_ANY) else pattern
-    lacks_separator = pattern.endswith(_ANY) and pattern[-2:-1] not in {"-", "_"}
+    lacks_separator = pattern.endswith(_ANY) and pattern[-2:-1] not in {"-", "_", "."}
     if not is_valid_name(project_of(name)) or lacks_separator:
         raise _invalid(pattern)
     return normalize(name)

@@ -26,6 +26,7 @@ VARIABLES = {
     "UV_INDEX": "index",
     "UV_INDEX_URL": "index-url",
     "UV_EXTRA_INDEX_URL": "extra-index-url",
+    "UV_PROXY_INDEX": "proxy-index",
     "UV_FIND_LINKS": "find-links",
     "UV_INDEX_STRATEGY": "index-strategy",
     "UV_INSECURE_HOST": "allow-insecure-host",
@@ -54,6 +55,7 @@ Those for the keys that end in "dependencies" name files, and not requirements."
 OF_PROJECTS = frozenset(
     {"constraint-dependencies", "override-dependencies", "exclude-dependencies"}
     | {"build-constraint-dependencies", "environments", "required-environments"}
+    | {"minimum-libc-version"}
 )
 """Only `uv pip` takes these from its settings. Other commands take those of the workspace."""
 _ADDED_BY_PIP = frozenset({"no-binary", "no-build"})
@@ -169,7 +171,7 @@ def _value_of_variable(name: str, environ: Mapping[str, str]) -> bool | str | li
         return is_variable_on(environ, name)
     if key == "find-links":
         return [each for each in text.split(",") if each]
-    is_list = key in {"index", "extra-index-url", "allow-insecure-host"}
+    is_list = key in {"index", "extra-index-url", "proxy-index", "allow-insecure-host"}
     if is_list or key.endswith(("-package", "-dependencies")):
         return text.split()
     return text

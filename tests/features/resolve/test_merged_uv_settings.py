@@ -80,44 +80,56 @@ def test_spellings_and_tables_are_merged(
 
 
 @pytest.mark.parametrize(
-    ("settings", "variable", "warning"),
+    ("settings", "warning"),
     [
-        ("no-binary-package = ['lamp']; pip.only-binary = ['lamp']", "", "only-binary is ignored"),
-        ("prerelease = 'allow'; prerelease-package.lamp = 'if-necessary'", "", "lamp is ignored"),
-        (f"{SOURCE}; override-dependencies = ['lamp>0']", "", "lamp still comes from its source"),
-        ("prerelease = 'allow'", "UV_PRERELEASE=if-necessary", "UV_PRERELEASE (it turns off"),
-        ("index-url = OWN", "UV_INDEX_URL=PUBLIC", "UV_INDEX_URL (it replaces an index"),
+        ("no-binary-package = ['lamp']; pip.only-binary = ['lamp']", "only-binary is ignored"),
+        ("prerelease = 'allow'; prerelease-package.lamp = 'if-necessary'", "lamp is ignored"),
+        (f"{SOURCE}; override-dependencies = ['lamp>0']", "lamp still comes from its source"),
     ],
 )
 def test_what_dpip_cannot_follow_is_named(
-    resolve: Resolve, company: FixtureIndex, settings: str, variable: str, warning: str
+    resolve: Resolve, company: FixtureIndex, settings: str, warning: str
 ) -> None:
-    with pytest.MonkeyPatch.context() as patch:
-        if variable:
-            # uv would ask the public index, for which the fixture stands in.
-            patch.setenv(*variable.replace("PUBLIC", public_index_url()).split("="))
-        code = 2 if variable or warning.endswith("is ignored") else 0
-        assert warning in resolved(resolve, company, settings, code).err
+    code = 2 if warning.endswith("is ignored") else 0
+    assert warning in resolved(resolve, company, settings, code).err
 
 
 @pytest.mark.parametrize(
-    ("settings", "of_user", "warning"),
+    ("settings", "variable"),
     [
-        ("pip.no-binary = [':all:']", "pip.no-binary = [':none:']", "it turns off"),
-        ("pip.only-binary = ['lamp']", "pip.only-binary = [':none:']", "it turns off"),
-        # dpip asks this index anyway, but uv would not go on to the public one.
-        ("extra-index-url = [OWN]", "index-url = OWN", "--index-url"),
+        ("prerelease = 'allow'", "UV_PRERELEASE=if-necessary"),
+        ("index-url = OWN", "UV_INDEX_URL=PUBLIC"),
     ],
 )
-def test_what_the_users_file_takes_away_is_named(
-    resolve: Resolve, company: FixtureIndex, settings: str, of_user: str, warning: str
+def test_a_variable_replaces_a_setting_of_the_project(
+    resolve: Resolve, company: FixtureIndex, settings: str, variable: str
+) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        # uv would ask the public index, for which the fixture stands in.
+        patch.setenv(*variable.replace("PUBLIC", public_index_url()).split("="))
+        printed = resolved(resolve, company, settings)
+    assert printed.pins == {"lamp": "2.0"}
+    assert "--index-url" not in printed.out
+
+
+@pytest.mark.parametrize(
+    ("settings", "of_user", "version"),
+    [
+        ("pip.no-binary = [':all:']", "pip.no-binary = [':none:']", "2.0"),
+        ("resolution = 'highest'", "pip.resolution = 'lowest'", "1.0"),
+        ("", "index-url = OWN", "0.5"),
+        ("index-url = PUBLIC", "index-url = OWN", "2.0"),
+    ],
+)
+def test_the_users_file_is_merged(
+    resolve: Resolve, company: FixtureIndex, settings: str, of_user: str, version: str
 ) -> None:
     Path("uv").mkdir()
     Path("uv/uv.toml").write_text(of_user.replace("OWN", repr(company.url)))
     with pytest.MonkeyPatch.context() as patch:
         for name in ("XDG_CONFIG_HOME", "APPDATA"):
             patch.setenv(name, str(Path.cwd()))
-        assert warning in resolved(resolve, company, settings, 2).err
+        assert resolved(resolve, company, settings).pins == {"lamp": version}
 
 
 def test_an_empty_uv_toml_hides_the_table_of_uv(resolve: Resolve, company: FixtureIndex) -> None:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import ast
-import inspect
 import re
 import tomllib
 import zipfile
@@ -18,7 +16,7 @@ from tests.lib.systems import needs_symlinks
 from tests.lib.wheels import wheel
 
 from dpip.base.pip.option_table import options_of_files
-from dpip.projects import settings, sources
+from dpip.projects import sources
 
 WORKSPACE = '[tool.uv.workspace]\nmembers = ["packages/*"]\n'
 OWN = '[[tool.uv.index]]\nname = "own"\nurl = "OWN_INDEX"\nexplicit = true\n'
@@ -326,13 +324,9 @@ def test_errors_name_file_and_line(checkout: Checkout, tables: str, said: str) -
     assert f"error: pyproject.toml, {said}" in checkout.error("-r pyproject.toml")
 
 
-def test_the_reference_names_every_key_and_option() -> None:
+def test_the_reference_names_every_key_of_sources_and_option() -> None:
     page = (ROOT / "docs" / "manual" / "resolving.md").read_text("utf-8")
-    cases = ast.walk(ast.parse(inspect.getsource(settings)))
-    obeyed = {ast.literal_eval(each.value) for each in cases if isinstance(each, ast.MatchValue)}
-    assert "constraint-dependencies" in obeyed
-    known = {*obeyed, *settings.READ_ELSEWHERE, *settings.WITHOUT_EFFECT, *settings.DECIDING}
-    known |= settings.INDEX_KEYS.union(sources.UV_SOURCE_KEYS, *sources.UV_SOURCE_KEYS.values())
+    known = set(sources.UV_SOURCE_KEYS).union(*sources.UV_SOURCE_KEYS.values())
     known |= {f"--{name}" for name in options_of_files().names.values()}
     assert not known - set(re.findall(r"`([\w-]+)`", page))
 

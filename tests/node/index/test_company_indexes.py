@@ -79,7 +79,7 @@ def test_the_keyring_is_asked_again_but_not_for_each_refusal(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     url, now, tokens = "https://me@company.example/simple/", [1.0], iter("123")
-    monkeypatch.setattr("dpip.base.http.credentials._from_keyring", lambda *_: ("me", next(tokens)))
+    monkeypatch.setattr("dpip.base.http.credentials.from_keyring", lambda *_: ("me", next(tokens)))
     clock = types.SimpleNamespace(monotonic=lambda: now[0])
     monkeypatch.setattr("dpip.base.http.credentials.time", clock)
     credentials = RenewedCredentials(url, lambda: url, lambda: None)

@@ -1,8 +1,8 @@
-"""Credentials of indexes: from the URL, from netrc, or from the keyring.
+"""Credentials of indexes: from the URL, from netrc, from uv's store, or from the keyring.
 
 Secrets stay in this file's objects: they are never part of a message, a cache key, or an
 output. The keyring may prompt and start programs, so it is asked only after a 401, and only
-once for each host. uv's setting `authenticate` changes that for an index; see `Login`.
+once for each index. uv's setting `authenticate` changes that for an index; see `Login`.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ import subprocess
 import threading
 import time
 from base64 import b64encode
+from contextlib import suppress
 from functools import cached_property
 from importlib import import_module
 from itertools import takewhile
@@ -22,20 +23,24 @@ from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import quote, urlsplit
 
 from dpip.base.errors import UsageError
+from dpip.base.files import toml
 from dpip.base.http.urls import index_root, origin_of, split_credentials, without_credentials
+from dpip.base.system.places import uv_data
 from dpip.base.system.programs import absolute_search_path, find_program
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Iterable, Sequence
 
     UserAndPassword = tuple[str, str]
 
 RENEWAL_INTERVAL = 10.0
 """Seconds after a refusal in which further ones do not make a node read its credentials again."""
 HOW_TO_AUTHENTICATE = (
-    "add credentials to the index URL or to .netrc, or renew them there; an index with a name in"
-    " uv's settings also takes UV_INDEX_NAME_USERNAME and UV_INDEX_NAME_PASSWORD; those in a"
-    " keyring need dpip's extra `keyring`"
+    "add credentials to the index URL, to .netrc or with `uv auth login`, or renew them there; an"
+    " index with a name also takes UV_INDEX_NAME_USERNAME and UV_INDEX_NAME_PASSWORD, or poetry's"
+    " POETRY_HTTP_BASIC_NAME_USERNAME and POETRY_HTTP_BASIC_NAME_PASSWORD; a login that poetry has"
+    " stored is used only after `poetry config repositories.NAME URL`; those in a keyring need the"
+    " command `keyring` or dpip's extra `keyring`"
 )
 _POLICY = "#authenticate="
 """What stands between a URL of `Login.url_of` and its `authenticate`."""
@@ -116,18 +121,23 @@ class Credentials:
         )
 
     def ask_keyring(self, url: str) -> str | None:
-        """Ask the keyring for the host's password, and return the Authorization value."""
+        """Ask uv's store and the keyring for a login, and return the Authorization value."""
         bare, own = split_credentials(url)
         scheme, host = urlsplit(bare)[:2]
+        index = self._index_of(bare)
+        # Feeds on one host may have a token each, as with Azure.
+        subject = index if index in self._indexes else host
         with self._asking:
-            may_ask = self._use_keyring and self._policy_for(bare) != "never"
-            if may_ask and host not in self._asked:
-                self._asked.add(host)
-                user = (own or self._by_host.get((scheme, host.lower())) or ("",))[0]
-                entry = _from_keyring((self._index_of(bare), host), user or None)
+            if self._use_keyring and self._policy_for(bare) != "never":
+                own = own or self._indexes.get(index)
+                entry = _stored_by_uv(bare, own[0] if own else None)
+                if entry is None and subject not in self._asked:
+                    self._asked.add(subject)
+                    user = (own or self._by_host.get((scheme, host.lower())) or ("",))[0]
+                    entry = from_keyring((index, host), user or None)
                 if entry:
                     self._by_host[scheme, host.lower()] = entry
-                    if (index := self._index_of(bare)) in self._indexes:
+                    if index in self._indexes:
                         self._indexes[index] = entry  # What its URL has was refused.
         return self.find(bare)
 
@@ -257,17 +267,31 @@ def basic(user: str, password: str) -> str:
     return "Basic " + b64encode(f"{user}:{password}".encode()).decode()
 
 
-def _from_keyring(services: Iterable[str], user: str | None) -> UserAndPassword | None:
-    """Ask the keyring library if it is there, else the `keyring` command, by URL then host."""
-    look_up = _of_library
-    try:
-        import_module("keyring")
-    except Exception:  # noqa: BLE001 - back ends are set up on import and raise anything
-        look_up = _of_command
-    try:
-        return next(filter(None, (look_up(service, user) for service in services)), None)
-    except Exception:  # noqa: BLE001 - no key is no error
-        return None
+def _stored_by_uv(url: str, user: str | None) -> UserAndPassword | None:
+    """Return the login of `uv auth login` for a URL. The user has tied each to one place."""
+    folder = Path(os.environ.get("UV_CREDENTIALS_DIR") or uv_data(os.environ) / "credentials")
+    logins = {}
+    # uv itself reports a damaged file.
+    with suppress(OSError, ValueError, LookupError, TypeError, AttributeError):
+        for row in toml.parse((folder / "credentials.toml").read_text("utf-8"))["credential"]:
+            root, name = index_root(row["service"]), row.get("username", "")
+            is_below = root and (index_root(url) or "").startswith(root)
+            if is_below and "password" in row and user in {None, name}:
+                logins[len(root or "")] = str(name), str(row["password"])
+    return logins[max(logins)] if logins else None
+
+
+def from_keyring(services: Sequence[str], user: str | None) -> UserAndPassword | None:
+    """Ask the keyring library, and then the `keyring` command, for the first of some services.
+
+    The command may be in another environment, which has the back end of the index's vendor.
+    """
+    for look_up in (_of_library, _of_command):
+        # The library may be missing, and its back ends raise anything. No key is no error.
+        with suppress(Exception):
+            if entry := next(filter(None, (look_up(service, user) for service in services)), None):
+                return entry
+    return None
 
 
 def _of_library(service: str, user: str | None) -> UserAndPassword | None:

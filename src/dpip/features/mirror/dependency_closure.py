@@ -27,6 +27,7 @@ from dpip.base.http.pauses import Patience
 from dpip.cache.upstream_index import upstream_of
 from dpip.features.mirror.rules.platforms import PLATFORM_FAMILIES, machine_of
 from dpip.home import Home
+from dpip.projects.inputs import ProjectInputs
 from dpip.projects.reader import to_request
 from dpip.projects.sources import TreeReader
 from dpip.projects.without_builds import archive_build_requires
@@ -38,7 +39,6 @@ from dpip.resolver import (
     UserRequirement,
 )
 from dpip.resolver.formats import requirements_txt
-from dpip.resolver.formats.requirements_txt import Inputs
 from dpip.resolver.markers.environment import target
 from dpip.simple.routing import DEFAULT_SOURCE, Routes
 from dpip.store.state.routing_table import routes_at
@@ -70,7 +70,7 @@ class FoundClosure(NamedTuple):
 def find_closure(
     settings: Settings,
     config: MirrorConfig,
-    installs: Sequence[Inputs] = (),
+    installs: Sequence[ProjectInputs] = (),
     *,
     withheld: Callable[[str, Files], Collection[str]],
 ) -> FoundClosure:
@@ -106,7 +106,7 @@ def find_closure(
 
 
 def _find(
-    engine: Resolver, config: MirrorConfig, installs: Sequence[Inputs], routes: Routes
+    engine: Resolver, config: MirrorConfig, installs: Sequence[ProjectInputs], routes: Routes
 ) -> FoundClosure:
     pythons, platforms = config.filters.pythons, config.filters.platforms
     pins, problems = _resolve(engine, config, installs, routes, [*_targets(pythons, platforms)])
@@ -135,7 +135,7 @@ def _find(
 def _resolve(
     engine: Resolver,
     config: MirrorConfig,
-    installs: Sequence[Inputs],
+    installs: Sequence[ProjectInputs],
     routes: Routes,
     targets: Sequence[tuple[str, Target]],
     *,
@@ -202,7 +202,7 @@ def _build_pins(
         requires = archive_build_requires(path, pin.file.filename)
     except DpipError:
         return None
-    inputs = Inputs(list(requires), excluded=sorted(excluded))
+    inputs = ProjectInputs(list(requires), excluded=sorted(excluded))
     outcome = engine.solve(to_request(inputs, environment), with_hints=False)
     return None if isinstance(outcome, Impossible) else outcome.pins
 
@@ -213,7 +213,7 @@ def _outcomes(
     """Yield the dependencies of a project's newest releases, until there are no more."""
     wanted = root
     for _ in range(releases):
-        alone = Inputs([wanted], excluded=sorted(excluded - {root.requirement.name}))
+        alone = ProjectInputs([wanted], excluded=sorted(excluded - {root.requirement.name}))
         outcome = engine.solve(to_request(alone, environment))
         yield outcome
         if isinstance(outcome, Impossible):

@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
     from pathlib import Path
 
+    from dpip.projects.inputs import ProjectInputs
     from dpip.projects.without_builds import Lock
-    from dpip.resolver.formats.requirements_txt import Inputs
 
 
 @dataclass(slots=True)
@@ -31,7 +31,7 @@ class MirrorInputs:
     """The contents of the files in `requirements` of mirror.toml."""
 
     required: list[Required] = field(default_factory=list)
-    installs: list[Inputs] = field(default_factory=list)
+    installs: list[ProjectInputs] = field(default_factory=list)
     """Requirements that are installed together."""
     texts: dict[Path, str] = field(default_factory=dict)
     """All files that were read."""
@@ -98,7 +98,7 @@ def _add_lock(path: Path, lock: Lock, mirror_inputs: MirrorInputs) -> None:
             mirror_inputs.required.append(Required(package.name, specifier, hashes))
 
 
-def _add_requirements(inputs: Inputs, mirror_inputs: MirrorInputs) -> None:
+def _add_requirements(inputs: ProjectInputs, mirror_inputs: MirrorInputs) -> None:
     mirror_inputs.warnings += inputs.not_on_index
     for given in inputs.requirements:
         wanted = given.requirement

@@ -24,10 +24,10 @@ from dpip.features.pack.program import OWN_CODE, PackedProgram
 from dpip.features.pack.project_lock import ProjectLock
 from dpip.features.pack.wheels import WheelReader
 from dpip.features.resolve import commands as resolve
-from dpip.features.resolve import ignored_settings
+from dpip.features.resolve import ignored_settings, uv_defaults
 from dpip.features.resolve.indexes import default_index
 from dpip.features.resolve.inputs import make_request, read_inputs
-from dpip.features.resolve.output_file import check_is_no_input
+from dpip.features.resolve.output_file import check_is_no_input, refuse_links
 from dpip.features.resolve.run_resolver import open_resolver
 from dpip.projects.reader import is_project
 from dpip.projects.uv import is_script
@@ -50,7 +50,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "requirement",
         metavar="REQ",
         nargs="*",
-        help="Requirement such as flask>=3, a URL or path, or a script with inline metadata",
+        help="Requirement such as flask>=3, a URL or path, or a script",
     )
     add("-o", "--output", metavar="FILE", required=True, help="File to create, such as app.pyz")
     add("-m", "--entry-point", metavar="MODULE[:FUNCTION]", help="Module or function to run")
@@ -72,12 +72,17 @@ def run(args: argparse.Namespace) -> int:
         program = PackedProgram.from_reference(args.entry_point)
     platforms = args.python_platform or (COMMON_PLATFORMS if args.universal else [None])
     output.check(args.output)
-    options = resolve.options_of(args)
+    if args.no_build:
+        refuse_links(args.output)
+    irrelevant = ignored_settings.OF_OUTPUT | ignored_settings.OF_TARGET
+    uv_defaults.set_switches(args, irrelevant)
+    options = replace(
+        resolve.options_of(args), is_for_pack=True, program=str(script) if script else None
+    )
     if args.include is False and options.offline:
         raise UsageError("--no-include has to try the links, which it cannot do offline")
     default = default_index(options)
     given = read_inputs(_for_target(options, f"3.{LAST_MINOR}", None), default)
-    irrelevant = ignored_settings.OF_OUTPUT | ignored_settings.OF_TARGET
     ignored_settings.check(given, vars(args), irrelevant=irrelevant)
     lock = None if args.no_lock else ProjectLock.find(given)
     _check_may_replace(args.output, given)

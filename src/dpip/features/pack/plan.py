@@ -14,6 +14,7 @@ import re
 import sys
 from dataclasses import dataclass, field
 from itertools import filterfalse, groupby
+from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
 
@@ -30,6 +31,7 @@ from dpip.resolver.errors import BuildFailed, BuildsTurnedOff
 from dpip.resolver.markers.environment import current_target, with_python
 from dpip.resolver.packing import VOLATILE, PythonVersion, SolutionScope, dotted
 from dpip.simple.names import wheel_name
+from dpip.tools import is_lock
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -306,7 +308,10 @@ class PackPlanner:
 
     def _why_unsupported(self, python: PythonVersion) -> str:
         for path, bounds in self._requires_python.items():
-            if not RequiresPython.parse(bounds).admits(dotted(python)):
+            supported = RequiresPython.parse(bounds)
+            # A lock file lacks the packages that a Python above its bound needs.
+            is_supported = supported.includes if is_lock(Path(path).name) else supported.admits
+            if not is_supported(dotted(python)):
                 return f"{path} needs Python {bounds}"
         return ""
 

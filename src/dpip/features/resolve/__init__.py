@@ -15,5 +15,6 @@
 
 `aliases.py` and `input_files.py` are for the command lines of pip-compile and `uv pip compile`.
 `isolation.py` hides all settings for `--isolated`.
-`ignored_settings.py` stops at the settings that pip or uv would obey and dpip does not.
+`uv_defaults.py` turns some settings of uv into options, and `ignored_settings.py` stops at the
+settings that a tool would obey and dpip does not.
 """

@@ -37,6 +37,7 @@ from dpip.features.resolve import (
     input_files,
     isolation,
     output_file,
+    uv_defaults,
 )
 from dpip.features.resolve.blocked_pins import refuse_blocked_pins
 from dpip.features.resolve.indexes import default_index, local_files, watched_files
@@ -105,7 +106,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     text = "Requirement such as flask>=3, a URL or path, or a file as for -r"
     add("requirement", "REQ", text, nargs="*")
     add_resolve_options(parser)
-    flag("--no-build", "Run no code of any package or project, whatever the input files say")
     text = "Write to FILE instead of standard output (-), and keep what it pins"
     add("-o --output --output-file", "FILE", text)
     flag("--check", "Write nothing, and exit with 1 if FILE would change")
@@ -158,9 +158,10 @@ def add_resolve_options(parser: argparse.ArgumentParser, *, several_targets: boo
     many("--requirements-from-script", "FILE", "Script with inline metadata (PEP 723)")
     many("-e --editable", "PATH", "Local project in editable mode")
     flag("--no-sources", "Ignore where projects say that packages come from, as pip does")
-    flag("--no-config", "Go on without the settings of other tools that dpip cannot obey")
+    flag("--no-config", "Ignore uv's settings outside of projects, and those that dpip cannot obey")
     flag("--no-deps", "Ignore dependencies")
     many("--build-constraint", "FILE", "Limit the versions of build requirements")
+    flag("--no-build", "Run no code of any package or project, whatever the input files say")
     flag("--no-build-isolation", "Build with the packages that are installed")
     settings = "-C --config-settings --config-setting"
     many(settings, "KEY=VALUE", "Setting for build backends", dest="config_settings")
@@ -240,6 +241,7 @@ def run(args: argparse.Namespace) -> int:
     """Print the solution; returns 1 with an explanation if there is none."""
     _complete(args)
     if not args.isolated:
+        uv_defaults.set_switches(args)
         return _resolve(args)
     isolation.refuse_rules()
     configured = [] if args.index_url or args.no_index else isolation.configured_indexes()
@@ -259,7 +261,7 @@ def _resolve(args: argparse.Namespace, hidden_indexes: Iterable[str] = ()) -> in
     use_one_heap()
     given = _read_inputs(options, default, args.output, before)
     isolation.require_index(hidden_indexes, given)
-    ignored = "" if args.isolated else ignored_settings.check(given, vars(args))
+    ignored_settings.check(given, vars(args))
     if before is not None and not may_name_places(given, args):
         # Before PyPI is asked for these names, and a stranger's source archive is built.
         output_file.check_loses_no_index(before, EarlierLock(), args)
@@ -302,7 +304,7 @@ def _resolve(args: argparse.Namespace, hidden_indexes: Iterable[str] = ()) -> in
     if args.refresh and not args.no_cache:
         command_cache.clear(str(directory))
     elif states is not None and _depends_on_texts_only(given):
-        said = filter(None, [ignored, *warnings_of_node(engine)])
+        said = warnings_of_node(engine)
         command_cache.store(
             args.argv, str(directory), output=args.output, quiet=args.quiet,
             texts={str(path): text for path, text in given.files.texts.items()}, states=states,
@@ -349,10 +351,6 @@ def _complete(args: argparse.Namespace) -> None:
         output.check(args.output)
     args.format = args.format or _format_of(args.output)
     args.refresh |= args.upgrade or bool(args.upgrade_package or args.refresh_package)
-    if args.no_build:
-        # So that a release with a wheel is chosen. The input files can undo this part, but not
-        # the ban on builds.
-        args.choices = [("--only-binary", ALL), *args.choices]
     args.no_emit_package = [*args.no_emit_package, *aliases.unsafe_packages(args)]
 
 
@@ -436,6 +434,10 @@ def options_of(args: argparse.Namespace) -> ResolveOptions:
     names = set(ResolveOptions.__struct_fields__) - {"warn", "origin"}
     given = {name: value for name, value in vars(args).items() if name in names}
     given["offline"] |= settings.load().offline
+    if args.no_build:
+        # So that a release with a wheel is chosen. The input files can undo this part, but not
+        # the ban on builds.
+        given["choices"] = args.choices = [("--only-binary", ALL), *args.choices]
     return ResolveOptions(warn=partial(_warn, args), **given)
 
 
@@ -483,7 +485,9 @@ def _depends_on_texts_only(given: CommandInputs) -> bool:
     """Return whether the same files give the same result and messages, and may be copied."""
     # What is at a path or a URL, or comes through a pipe, may change unnoticed.
     inputs, files = given.inputs, given.files
-    if given.urls() or given.own_inputs.find_links or files.has_read_other or inputs.warnings:
+    if given.urls() or given.own_inputs.find_links or files.has_read_other:
+        return False
+    if inputs.warnings or inputs.findings:
         return False
     # A variable may change too, and credentials must not get into the cache.
     return not any(re.search(r"\$\{|://[^/\s]*@", text) for text in files.texts.values())

@@ -1,4 +1,4 @@
-"""Stops a resolve if it would ignore a setting of pip or uv that changes the result.
+"""Stops a resolve if it would ignore a setting of pip, uv, poetry or pdm that changes the result.
 
 The error names the options that have the effect of each setting. One is passed over if the command
 has that effect already, so following the advice ends the error. Some settings for builds and
@@ -8,12 +8,15 @@ connections give a warning: without them a command fails, but chooses no other v
 from __future__ import annotations
 
 import os
+import shlex
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import UsageError
+from dpip.base.secrets.url_secrets import hide_secrets
 from dpip.cli.text import printable
-from dpip.features.resolve import ignored_uv_settings
-from dpip.features.resolve.ignored_uv_settings import Ignored, add_options, advice_for_python
+from dpip.features.resolve import uv_defaults
+from dpip.projects.inputs import Finding
+from dpip.projects.keys import UV_KEYS, Effect
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -29,15 +32,12 @@ OF_OUTPUT = frozenset(
 """The keys that matter only to a command that writes a lock file."""
 OF_TARGET = frozenset(
     {"python", "python-version", "python-platform", "platform", "implementation", "abi"}
-    | {"universal", "environments", "required-environments"}
+    | {"universal"}
 )
 """The keys that do not matter to a command that chooses its targets by itself."""
-_FOR_BUILDS_OR_CONNECTIONS = frozenset(
-    {"build-constraint-dependencies", "config-settings", "config-settings-package"}
-    | {"extra-build-dependencies", "extra-build-variables"}
-    | {"no-build-isolation", "no-build-isolation-package"}
-    | {"allow-insecure-host", "no-proxy"}
-)
+_OPTIONS = {"python": "python-version", "http-proxy": "proxy", "https-proxy": "proxy"}
+"""The keys of uv for which dpip's option has another name."""
+_ATTRIBUTES = {"requirement": "requirements", "output-file": "output"}
 
 
 def check(
@@ -46,52 +46,91 @@ def check(
     *,
     irrelevant: Collection[str] = (),
     way_out: str = "--no-config",
-) -> str:
-    """Warn of harmless settings, and return that warning or "". Raises UsageError for others.
+) -> None:
+    """Warn of harmless settings. Raises UsageError for others.
 
     `args` are the options as the user gave them, by the names of their attributes. No index gets a
     request.
     """
-    if given.options.no_config:
-        return ""
-    found = list(ignored_uv_settings.find(given, args, irrelevant))
-    found += _of_pip(given, args, irrelevant)
-    if serious := [each for each in found if each.key not in _FOR_BUILDS_OR_CONNECTIONS]:
-        raise UsageError(
-            f"dpip does not obey settings that would change the result: {_listed(serious)}",
-            hint=f"to go on without them, add {way_out}",
-        )
-    if not found:
-        return ""
-    warning = f"uv's settings are ignored: {_listed(found)}; {way_out} ends this warning"
-    given.options.warn(warning)
-    return warning
+    findings = [
+        advised
+        for finding in given.inputs.findings
+        if finding.key not in irrelevant and (advised := _with_advice(finding, given, args))
+    ]
+    if not given.options.no_config:
+        findings += _of_pip(given, args, irrelevant)
+        if stops := dict.fromkeys(x.text for x in findings if x.severity == "stop"):
+            listed = printable("; ".join(stops))
+            raise UsageError(
+                f"dpip does not obey settings that would change the result: {listed}",
+                hint=f"to go on without them, add {way_out}",
+            )
+    for text in dict.fromkeys(finding.text for finding in findings):
+        given.options.warn(printable(text))
 
 
-def _listed(found: Iterable[Ignored]) -> str:
-    return printable("; ".join(dict.fromkeys(f"{each.place} ({each.advice})" for each in found)))
+def _with_advice(finding: Finding, given: CommandInputs, args: Mapping[str, Any]) -> Finding | None:
+    """Return a finding with the option that has its effect; None if the command has that effect."""
+    key, options = finding.key or "", given.options
+    effect = UV_KEYS.get(key)
+    if effect is Effect.SPLITS and not options.universal:
+        return None
+    if key == "no-build-isolation" and options.no_build_isolation:
+        return None
+    if key == "torch-backend" and (options.index_url or options.extra_index_url):
+        return None  # The user has named PyTorch's index.
+    if effect not in {Effect.OPTION, Effect.SWITCH}:
+        return finding
+    option, values = _OPTIONS.get(key, key), finding.value
+    if args.get(_attribute(option)) or uv_defaults.is_turned_off(key, args.get("argv", ())):
+        return None
+    if option == "python-version":
+        advice = _advice_for_python(str(values), given)
+    elif values is True:
+        advice = f"add `--{option}`"
+    else:
+        advice = _add_option(option, values if isinstance(values, list) else [values])
+    return finding._replace(text=f"{finding.text} ({advice})") if advice else None
 
 
 def _of_pip(
     given: CommandInputs, args: Mapping[str, Any], irrelevant: Collection[str]
-) -> Iterator[Ignored]:
+) -> Iterator[Finding]:
     for setting in given.pip_settings:
         counts = setting.effect == "error" and setting.switch is not False
         if counts and setting.name not in irrelevant and (advice := _advice(setting, given, args)):
-            yield Ignored(setting.name, f"pip's setting {setting.key}", advice)
+            yield Finding(f"pip's setting {setting.key} ({advice})")
 
 
-def _advice(setting: PipSetting, given: CommandInputs, args: Mapping[str, Any]) -> str:
-    """Return how to get the effect of a setting of pip; "" if the command has it."""
+def _advice(setting: PipSetting, given: CommandInputs, args: Mapping[str, Any]) -> str | None:
+    """Return how to get the effect of a setting of pip; None if the command has it."""
     name, value = setting.name, setting.value
-    attribute = {"requirement": "requirements"}.get(name, name.replace("-", "_"))
+    attribute = _attribute(name)
     match name:
         case "python" | "python-version":
-            return "" if args["python_version"] else advice_for_python(value, given)
+            return None if args["python_version"] else _advice_for_python(value, given)
         case "no-deps" | "only-deps":
-            return "" if args[attribute] else f"add `--{name}`"
+            return None if args[attribute] else f"add `--{name}`"
         case "platform" | "implementation" | "abi" | "index-url":
             is_given = args[attribute] or (name == "platform" and args["python_platform"])
         case _:
             is_given = os.path.normpath(value) in map(os.path.normpath, args[attribute])
-    return "" if is_given else add_options([(f"--{name}", value)])
+    return None if is_given else _add_option(name, [value])
+
+
+def _advice_for_python(request: str, given: CommandInputs) -> str | None:
+    """Return how to resolve for a Python, by its version or path; None if it is the target."""
+    if uv_defaults.is_met(request, given.options.python_version):
+        return None
+    if version := uv_defaults.version_in(request):
+        return _add_option("python-version", [version])
+    return "add `--python-version` with its version"
+
+
+def _add_option(name: str, values: Iterable[object]) -> str:
+    words = (f"--{name} {shlex.quote(hide_secrets(str(value)))}" for value in values)
+    return f"add `{' '.join(words)}`"
+
+
+def _attribute(option: str) -> str:
+    return _ATTRIBUTES.get(option, option.replace("-", "_"))

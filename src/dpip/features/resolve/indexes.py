@@ -32,11 +32,13 @@ from dpip.base.system.places import PIP_FILE, environment_of, expand_home
 from dpip.cache.upstream_index import own_index_after_setup, upstream_of
 from dpip.client.environments.target_environment import NoEnvironment, is_chosen, target_python
 from dpip.client.environments.tracked_files import is_tracked
+from dpip.client.node.own_urls import own_urls
 from dpip.features.guard.policy.in_force import rules_in_force
 from dpip.features.resolve.options import IndexOfUv
 from dpip.home import Home
 from dpip.ipc.process import read_record
-from dpip.projects.indexes import note_index
+from dpip.projects.indexes import note_index, unused_login
+from dpip.projects.inputs import Finding
 from dpip.projects.model import Indexes, NamedIndex
 from dpip.projects.sources import TreeReader
 from dpip.resolver import BuildOptions, IndexConfig, RelayKind
@@ -48,8 +50,8 @@ if TYPE_CHECKING:
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.client.proxy.own_commands import HomeNode
     from dpip.features.resolve.options import ResolveOptions
+    from dpip.projects.inputs import ProjectInputs
     from dpip.projects.project import UserProject
-    from dpip.resolver.formats.requirements_txt import Inputs
     from dpip.settings import Settings
 
 _SOURCES_OF_FILES = frozenset({"index-url", "extra-index-url", "find-links"})
@@ -184,12 +186,19 @@ def _existing(option: str, value: str) -> str:
     return str(path)
 
 
-def main_index(options: ResolveOptions, inputs: Inputs, default: DefaultIndex) -> str:
+def stands_for_default(url: str) -> bool:
+    """Return whether an index offers the packages that the command gets without any option."""
+    return indexes.is_public_index(url) or own_urls(settings.load()).find(url) is not None
+
+
+def main_index(options: ResolveOptions, inputs: ProjectInputs, default: DefaultIndex) -> str:
     """Return the index that is no extra one; "" if there is none."""
     return options.index_url or inputs.index_url or default.index_url or ""
 
 
-def _in_order(main: str, options: ResolveOptions, inputs: Inputs, own: Inputs) -> list[str]:
+def _in_order(
+    main: str, options: ResolveOptions, inputs: ProjectInputs, own: ProjectInputs
+) -> list[str]:
     """Return the indexes in the order in which they are asked. The first that has a project wins.
 
     pip's indexes have no order. So PyPI, where anybody can register a company's name, comes last,
@@ -204,13 +213,17 @@ def _in_order(main: str, options: ResolveOptions, inputs: Inputs, own: Inputs) -
     return [*(url for url in extra if url not in public), *filter(None, [main]), *public]
 
 
-def add_indexes_of_tool(project: UserProject, options: ResolveOptions, inputs: Inputs) -> Indexes:
+def add_indexes_of_tool(
+    project: UserProject, options: ResolveOptions, inputs: ProjectInputs
+) -> Indexes:
     """Add the indexes of a project of poetry or pdm to the inputs, and return them.
 
     The main index of the command stands for PyPI. If the tool does not ask that, one of its own
     indexes becomes the main one, so that pip, given the output, does not ask PyPI either.
     """
     found = [note_index(each, inputs, os.environ) for each in project.indexes.declared]
+    notes = filter(None, (unused_login(index, os.environ) for index in found))
+    inputs.findings += (Finding(text, severity="note") for text in notes)
     if options.index_url:
         found = [each._replace(url="") if each.is_default else each for each in found]
     indexes = project.indexes._replace(declared=tuple(found))
@@ -252,7 +265,11 @@ def _is_open_to_anybody(url: str) -> bool:
 
 
 def index_config(
-    options: ResolveOptions, inputs: Inputs, own: Inputs, default: DefaultIndex, of_tool: Indexes
+    options: ResolveOptions,
+    inputs: ProjectInputs,
+    own: ProjectInputs,
+    default: DefaultIndex,
+    of_tool: Indexes,
 ) -> IndexConfig:
     """Return the indexes to read, and how to connect to them. Raises UsageError.
 
@@ -294,7 +311,7 @@ def index_config(
     )
 
 
-def _builds(options: ResolveOptions, inputs: Inputs) -> BuildOptions | None:
+def _builds(options: ResolveOptions, inputs: ProjectInputs) -> BuildOptions | None:
     """Return the options for builds of source distributions, if there are any."""
     strings = [*inputs.config_settings, *options.config_settings]
     is_isolated = not (options.no_build_isolation or inputs.no_build_isolation)
@@ -329,7 +346,10 @@ def _checked_url(url: str) -> str:
 
 
 def way_to_indexes(
-    options: ResolveOptions, inputs: Inputs, config: IndexConfig, default: DefaultIndex | None
+    options: ResolveOptions,
+    inputs: ProjectInputs,
+    config: IndexConfig,
+    default: DefaultIndex | None,
 ) -> tuple[HomeNode | None, RelayKind]:
     """Return the node through which the indexes are read, if any, and what it does.
 

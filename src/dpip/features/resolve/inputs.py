@@ -6,7 +6,7 @@ several requests from the same inputs, and because the first pages can be fetche
 
 Many things can be said both by an option and in a file, such as `--index-url` in requirements.txt
 or `exclude-newer` in pyproject.toml. Lists are joined, and for a single value the option wins.
-pip's settings come last.
+uv's settings outside of projects come next, and pip's last.
 """
 
 from __future__ import annotations
@@ -15,9 +15,10 @@ import os
 import re
 import sys
 from contextlib import closing
-from functools import partial
+from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING
+from urllib.parse import urlsplit
 
 import msgspec
 
@@ -27,26 +28,32 @@ from dpip.base.http.transport import Transport, get
 from dpip.base.http.urls import index_root, is_on_web
 from dpip.base.packages.file_arguments import refuse_file
 from dpip.base.packages.python_versions import NamedPython
+from dpip.base.packages.requires_python import RequiresPython
 from dpip.base.pip.config import install_settings
-from dpip.base.pip.indexes import is_public_index
+from dpip.base.pip.indexes import is_public_index, public_index
 from dpip.features.resolve.indexes import (
     add_indexes_of_tool,
     configured_environment,
     index_config,
     main_index,
     replacement_for_public_index,
+    stands_for_default,
     way_to_indexes,
 )
+from dpip.features.resolve.uv_defaults import with_files_of_variables
 from dpip.projects.files import ProjectFiles, folder_for_includes, with_workspace
+from dpip.projects.inputs import Finding
 from dpip.projects.model import Indexes
 from dpip.projects.pip_settings import read_pip_settings, with_pip_settings
 from dpip.projects.reader import ProjectReader, folder_of, is_project, to_request
+from dpip.projects.settings import OuterSettings
 from dpip.projects.uv import is_script
 from dpip.resolver.inputs import ALL, PROJECT_FILE, parse_dependency, sources_of, split_group
 from dpip.resolver.locking import add_pylock
 from dpip.resolver.markers.environment import target
 from dpip.resolver.search.facts import PackageSource, Requirement
 from dpip.simple.names import normalize
+from dpip.tools import is_lock
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -56,18 +63,18 @@ if TYPE_CHECKING:
     from dpip.client.proxy.own_commands import HomeNode
     from dpip.features.resolve.indexes import DefaultIndex
     from dpip.features.resolve.options import ResolveOptions
+    from dpip.projects.inputs import ProjectInputs
     from dpip.resolver import IndexConfig, ResolveRequest, UserRequirement
-    from dpip.resolver.formats.requirements_txt import Inputs
 
 
 class CommandInputs(msgspec.Struct, frozen=True):
     """The requirements and indexes of a command line and of the files that it names."""
 
     options: ResolveOptions
-    inputs: Inputs
-    """All that counts, including pip's settings."""
-    own_inputs: Inputs
-    """Without pip's settings. Its options are those of the files, which the output repeats."""
+    inputs: ProjectInputs
+    """All that counts, including the settings of pip and uv."""
+    own_inputs: ProjectInputs
+    """Without the settings of this machine. The output repeats its options."""
     index_config: IndexConfig
     node: HomeNode | None
     """The node through which the indexes are read."""
@@ -110,23 +117,31 @@ def read_inputs(
     `lock_file` is the one that the command updates. It is skipped among the constraints in pip's
     settings, where it would prevent every upgrade.
 
-    Warns of what is ignored. Raises UsageError with the file and line.
+    `ignored_settings.py` reports the settings that are not obeyed.
+
+    Raises UsageError with the file and line.
     """
-    read_other = partial(_bytes, options, default.connection)
+    has_outer = not (options.no_config or options.isolated)
+    if has_outer:
+        options = with_files_of_variables(options)
+    # The inputs are read twice, and a pipe can be read only once.
+    read_other = cache(partial(_bytes, options, default.connection))
     # `--no-build` is for files that the user does not trust.
     files = ProjectFiles(read_other=read_other, confines_includes=options.no_build)
     overrides = _limits(options.override, files)
-    own_inputs, of_tool, locked = _inputs(options, files, overrides)
-    # The output repeats these after its `--index-url`, where pip would obey all of them.
-    own_inputs.extra_index_urls = own_inputs.extra_indexes_of_pip()
-    own_inputs.warnings += _about_turned_off_indexes(own_inputs, options)
+    own_inputs, of_tool, locked = _inputs(options, files, overrides, None)
+    with_uv = own_inputs
+    if has_outer:
+        outer = OuterSettings(os.environ, stands_for_default, bool(options.index_url))
+        with_uv, of_tool, locked = _inputs(options, files, overrides, outer)
+        _reconcile(own_inputs, with_uv, of_tool, default)
     pip_settings = install_settings(settings.load().url, os.environ, configured_environment())
     if lock_file:
         pip_settings = tuple(each for each in pip_settings if not _is_constraint(each, lock_file))
     # `ignored_settings.py` reports the others.
     pip = read_pip_settings((x for x in pip_settings if x.effect != "error"), files, os.environ)
     choices = [("--pre", "")] if options.pre else []
-    inputs = with_pip_settings(own_inputs, pip, [*choices, *options.choices])
+    inputs = with_pip_settings(with_uv, pip, [*choices, *options.choices])
     # An empty file or group is no mistake, and has an empty solution.
     names_files = options.requirements or options.group or options.requirements_from_script
     if not (inputs.requirements or names_files):
@@ -135,21 +150,20 @@ def read_inputs(
         )
     for path, requires_python in inputs.requires_python.items():
         _check_python(options, path, requires_python)
-    if inputs.ignored and not options.no_config:
-        raise UsageError(
-            "the result may differ from that of the project's tool:"
-            f" {'; '.join(dict.fromkeys(inputs.ignored))}",
-            hint="to resolve all the same, add --no-config",
-        )
-    for line in dict.fromkeys((*inputs.ignored, *inputs.warnings, *inputs.index_warnings)):
+    for line in dict.fromkeys(inputs.warnings):
         options.warn(line)
-    config = index_config(options, inputs, own_inputs, default, of_tool)
+    config = index_config(options, inputs, with_uv, default, of_tool)
+    if config.indexes and not options.index_url:
+        _check_locked_hosts([source for source in locked if source.url], config)
     # The command's one index needs no source, and may well be a mirror of PyPI.
     asked = set(map(index_root, config.indexes))
     inputs.sources = inputs.sources + [
         each
         for each in locked
-        if asked and asked != {index_root(each.index)} and not is_public_index(each.index)
+        if each.index
+        and asked
+        and asked != {index_root(each.index)}
+        and not is_public_index(each.index)
     ]
     if options.no_build:
         config = msgspec.structs.replace(config, project_folders=_named_folders(options, inputs))
@@ -175,7 +189,47 @@ def read_inputs(
     )
 
 
-def _named_folders(options: ResolveOptions, inputs: Inputs) -> tuple[Path, ...]:
+def _reconcile(
+    own: ProjectInputs, with_uv: ProjectInputs, of_tool: Indexes, default: DefaultIndex
+) -> None:
+    """Take the indexes that uv's outer settings replace out of the inputs' `own`."""
+    has_others = (own.index_url, own.extra_index_urls) != (
+        with_uv.index_url,
+        with_uv.extra_index_urls,
+    )
+    if has_others and any(index.url for index in of_tool.asked):
+        text = "uv's settings name an index, and a project has indexes of poetry or pdm"
+        with_uv.findings.append(Finding(text))
+    if own.index_url != with_uv.index_url:
+        own.index_url = None
+        if default.index_url and index_root(default.index_url) == index_root(
+            with_uv.index_url or ""
+        ):
+            with_uv.credentials.append(default.index_url)  # pip's settings may have the login.
+    own.extra_index_urls = [url for url in own.extra_index_urls if url in with_uv.extra_index_urls]
+
+
+def _check_locked_hosts(locked: Iterable[PackageSource], config: IndexConfig) -> None:
+    """Raise UsageError for a package that is locked on a host where the command has no index.
+
+    `pip lock` names no index, so only the URLs of its files tell that a name may be private.
+    """
+    hosts = {_host_of(place) for place in (*config.indexes, *config.find_links)}
+    for source in locked:
+        host = _host_of(source.url)
+        if host not in hosts and host != public_index().files:
+            raise UsageError(
+                f"{source.origin} has {source.name} from {host} and names no index for it, so"
+                " another index would be asked for that name",
+                hint="name its index with --index-url",
+            )
+
+
+def _host_of(url: str) -> str:
+    return urlsplit(url).netloc.rpartition("@")[2].lower().removesuffix(":443")
+
+
+def _named_folders(options: ResolveOptions, inputs: ProjectInputs) -> tuple[Path, ...]:
     """Return the repositories of the files and projects on the command line.
 
     A clone that requires `../company` would send the names of its dependencies to its own index.
@@ -190,7 +244,7 @@ def _named_folders(options: ResolveOptions, inputs: Inputs) -> tuple[Path, ...]:
     return tuple(dict.fromkeys(folders))
 
 
-def _about_turned_off_indexes(inputs: Inputs, options: ResolveOptions) -> Iterator[str]:
+def _about_turned_off_indexes(inputs: ProjectInputs, options: ResolveOptions) -> Iterator[str]:
     """Yield a warning for each extra index in the files that is ignored as by pip, unlike by uv."""
     if inputs.no_index or options.no_index:
         return
@@ -265,10 +319,13 @@ def _pythons(options: ResolveOptions) -> str:
 
 
 def _inputs(
-    options: ResolveOptions, files: ProjectFiles, overrides: list[UserRequirement]
-) -> tuple[Inputs, Indexes, list[PackageSource]]:
+    options: ResolveOptions,
+    files: ProjectFiles,
+    overrides: list[UserRequirement],
+    outer: OuterSettings | None,
+) -> tuple[ProjectInputs, Indexes, list[PackageSource]]:
     """Return what the command names, and the indexes of a project of poetry or pdm among it."""
-    reader = ProjectReader(files, Path.cwd(), os.environ)
+    reader = ProjectReader(files, Path.cwd(), os.environ, outer=outer)
     inputs = reader.inputs
     inputs.require_hashes = options.require_hashes
     inputs.no_sources += [ALL] if options.no_sources else []
@@ -289,15 +346,16 @@ def _inputs(
             project.reader.add_limits(path.parent, os.environ, inputs)
             of_tools.append(add_indexes_of_tool(project, options, inputs))
             if _choice(of_tools[-1]) != _choice(of_tools[0]):
-                inputs.ignored.append(
+                text = (
                     f"{project.tool.name} has other indexes for {path} than an earlier project or"
                     " tool has; resolve each project by itself, with the indexes of one tool"
                 )
-    return (
-        reader.finish(),
-        max(of_tools, key=lambda each: len(each.asked), default=Indexes()),
-        locked,
-    )
+                inputs.findings.append(Finding(text))
+    reader.finish()
+    # The output repeats these after its `--index-url`, where pip would obey all of them.
+    inputs.extra_index_urls = inputs.extra_indexes_of_pip()
+    inputs.warnings += _about_turned_off_indexes(inputs, options)
+    return inputs, max(of_tools, key=lambda each: len(each.asked), default=Indexes()), locked
 
 
 def _choice(indexes: Indexes) -> list[object]:
@@ -343,7 +401,8 @@ def _add_files(options: ResolveOptions, reader: ProjectReader) -> list[PackageSo
     for text in options.group:
         reader.add_group(*split_group(text))
     for path in options.requirements_from_script:
-        reader.add_script(path)
+        is_program = options.program is not None and Path(path) == Path(options.program)
+        reader.add_script(path, needs_metadata=not is_program)
     return locked
 
 
@@ -358,7 +417,10 @@ def _name_to_exclude(text: str) -> str:
 def _check_python(options: ResolveOptions, path: str, requires_python: str) -> None:
     """Raise UsageError if a project, script or lock does not support the Python to resolve for."""
     asked = target(options.environment_python or options.python_version, None)
-    if not asked.admits_python(requires_python):
+    # A lock file lacks the packages that a later Python needs. `pack` checks each of its Pythons.
+    has_upper_bound = is_lock(Path(path).name) and not options.is_for_pack
+    supported = RequiresPython.parse(requires_python)
+    if not (supported.includes if has_upper_bound else supported.admits)(asked.python):
         raise UsageError(
             f"{path} needs Python {requires_python}, not {asked.python}",
             hint="use --python-version",

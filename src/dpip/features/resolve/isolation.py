@@ -11,15 +11,21 @@ from __future__ import annotations
 
 import os
 import tempfile
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.base.errors import UsageError
+from dpip.base.http.urls import index_root, is_on_web, local_path
 from dpip.base.pip.config import install_settings
 from dpip.features.guard.policy.in_force import rules_in_force
-from dpip.features.resolve import ignored_uv_settings
-from dpip.features.resolve.indexes import configured_environment, replacement_for_public_index
+from dpip.features.resolve.indexes import (
+    configured_environment,
+    replacement_for_public_index,
+    stands_for_default,
+)
+from dpip.projects.uv import asked_indexes, settings_of_uv_pip
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -50,8 +56,10 @@ def configured_indexes() -> list[str]:
     if any(each.name == "no-index" and each.switch for each in of_pip):
         names.add("find-links")
     urls = [replacement_for_public_index(), *(x.value for x in of_pip if x.name in names)]
-    urls += ignored_uv_settings.configured_indexes()
-    return [url for url in urls if url and not ignored_uv_settings.stands_for_default(url)]
+    for index in asked_indexes(settings_of_uv_pip(Path.cwd(), os.environ)):
+        is_path = "://" not in index.url
+        urls.append(str(index.file.parent / index.url) if index.file and is_path else index.url)
+    return [url for url in urls if url and not stands_for_default(url)]
 
 
 def require_index(configured: Iterable[str], given: CommandInputs) -> None:
@@ -59,13 +67,22 @@ def require_index(configured: Iterable[str], given: CommandInputs) -> None:
     if given.own_inputs.index_url or not given.index_config.indexes:
         return
     asked = (*given.index_config.indexes, *given.index_config.find_links)
-    locations = set(map(ignored_uv_settings.normal_location, asked))
+    locations = set(map(_normal_location, asked))
     for url in configured:
-        if ignored_uv_settings.normal_location(url) not in locations:
+        if _normal_location(url) not in locations:
             raise UsageError(
                 f"--isolated ignores the configured index {url}, and would ask PyPI in its place",
                 hint="name the index to ask with --index-url",
             )
+
+
+def _normal_location(location: str) -> str:
+    """Return a URL without credentials and with a final slash, or an absolute path."""
+    if is_on_web(location):
+        return index_root(location) or location
+    with suppress(ValueError, RuntimeError):
+        return os.path.realpath(local_path(location))
+    return location
 
 
 @contextmanager

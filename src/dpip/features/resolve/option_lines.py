@@ -20,7 +20,7 @@ from msgspec.structs import replace
 
 from dpip import settings
 from dpip.base.http.urls import index_root, without_credentials
-from dpip.base.pip.indexes import pip_index, public_index_url
+from dpip.base.pip.indexes import is_public_index, pip_index, public_index_url
 from dpip.base.pip.program import PipMissing
 from dpip.client.node.own_urls import own_urls
 from dpip.features.resolve.indexes import configured_environment
@@ -114,7 +114,12 @@ def _written_indexes(
     if not (args.emit_index_url and given.index_config.indexes):
         named = options.index_url
         is_replaced = named and index_root(named) != index_root(own.index_url or "")
-        return _WrittenIndexes(None if is_replaced else own.index_url, own.extra_index_urls)
+        # As a line, a project's setting for PyPI would override the mirror of whoever installs.
+        is_in_lines = ("--index-url", own.index_url) in own.index_lines
+        is_implied = not is_in_lines and is_public_index(own.index_url or "")
+        return _WrittenIndexes(
+            None if is_replaced or is_implied else own.index_url, own.extra_index_urls
+        )
     main, extra = given.main_index, list(given.index_config.indexes)
     if main:
         extra.remove(main)

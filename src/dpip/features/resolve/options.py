@@ -21,7 +21,7 @@ class IndexOfUv(str):
 class ResolveOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Requirements, indexes and rules, as the user wrote them.
 
-    But for the first two and `choices`, each field is the option of `dpip resolve` with that name.
+    A field without a description is the option of `dpip resolve` with that name.
     """
 
     warn: Callable[[str], object]
@@ -41,12 +41,17 @@ class ResolveOptions(msgspec.Struct, frozen=True, kw_only=True):
     """Files with names for `exclude`."""
     group: Sequence[str] = ()
     requirements_from_script: Sequence[str] = ()
+    is_for_pack: bool = False
+    """Whether the command chooses its Pythons after reading the inputs."""
+    program: str | None = None
+    """The script that `dpip pack` packs, which need not have inline metadata."""
     editable: Sequence[str] = ()
     no_sources: bool = False
     no_sources_package: Sequence[str] = ()
     no_deps: bool = False
     require_hashes: bool = False
     no_config: bool = False
+    isolated: bool = False
 
     build_constraint: Sequence[str] = ()
     no_build: bool = False

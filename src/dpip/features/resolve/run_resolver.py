@@ -29,6 +29,7 @@ from dpip.client.environments.target_environment import (
     target_python,
     target_version,
 )
+from dpip.features.resolve.uv_defaults import wanted_python
 from dpip.resolver import ResolveCache, Resolver
 
 if TYPE_CHECKING:
@@ -43,7 +44,9 @@ if TYPE_CHECKING:
 
 
 def with_default_python(options: ResolveOptions) -> ResolveOptions:
-    """Return options for the Python of the user's environment, unless they name a version."""
+    """Return options with a Python: their own, that of uv's settings, or the environment's."""
+    if not (options.python_version or options.no_config or options.isolated):
+        options = replace(options, python_version=wanted_python())
     if options.python_version or not (version := target_version(os.environ)):
         return options
     named = NamedPython.parse(version)

@@ -31,7 +31,10 @@ if TYPE_CHECKING:
 def add_pylock(
     location: str, text: str, inputs: Inputs, environ: Mapping[str, str], *, constraints: bool
 ) -> list[PackageSource]:
-    """Add the packages of a lock to `inputs`, and return their indexes. Raises UsageError."""
+    """Add the packages of a lock to `inputs`, and return their indexes. Raises UsageError.
+
+    For a package of an index that is not named, the source has the `url` of a file in its place.
+    """
     shown = bare_url(location)
     try:
         lock = parse_pylock(text)
@@ -56,7 +59,14 @@ def add_pylock(
         inputs.requires_python[shown] = lock.requires_python
     inputs.find_links += read.find_links
     inputs.written |= read.written
-    return [
+    unnamed = [
+        PackageSource(package.locked().name, shown, url=entry.url)
+        for package in lock.packages
+        if not (package.index or package.archive)
+        for entry in package.file_entries()[:1]
+        if is_on_web(entry.url)
+    ]
+    return unnamed + [
         PackageSource(
             each.locked().name,
             origin,

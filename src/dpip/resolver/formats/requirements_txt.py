@@ -33,9 +33,6 @@ from dpip.resolver.search.request import ALL, UserRequirement
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
-    from dpip.resolver.search.facts import PackageSource
-    from dpip.resolver.search.index_rule import IndexStrategy
-    from dpip.resolver.search.request import Resolution
 
 _COMMENT = re.compile(r"(^|(?<!\s)\s+)#.*$")
 _OPTIONS_START = re.compile(r"\s(?=--?[a-zA-Z])")
@@ -105,62 +102,8 @@ class Inputs(msgspec.Struct):
     """What is ignored, with file and line."""
     problems: list[str] = []
     """What could not be read, if the reader was told to keep going."""
-    dynamic: list[str] = []
-    """Those of the `problems` that a build of the project would solve."""
-    repositories: list[Requirement] = []
-    """The requirements on git repositories that `read_everything` has taken out."""
-    limits_by_url: list[Requirement] = []
-    """The overrides and constraints on a repository or a path that it has taken out."""
-    for_other_targets: list[Requirement] = []
-    """The requirements on URLs that it has taken out because their marker does not apply."""
-    not_on_index: list[str] = []
-    """A sentence for each requirement that `read_everything` has left out."""
-    linked: list[str] = []
-    """The names for which `read_everything` took a wheel in --find-links."""
-    local_wheels: list[str] = []
-    """The paths of all wheels on this machine that it has replaced by their dependencies."""
-
-    # Only projects, scripts and pip's settings have the rest; see `projects/`.
-    sources: list[PackageSource] = []
-    """Where single packages come from, as in `[tool.uv.sources]`."""
-    no_sources: list[str] = []
-    """Names or ":all:"."""
-    credentials: list[str] = []
-    """URLs of indexes with the credentials for their hosts."""
-    overrides: list[UserRequirement] = []
-    """Requirements that replace all others on the same project."""
-    excluded: list[str] = []
-    """Normalized names that are left out, whatever requires them."""
-    build_constraints: list[UserRequirement] = []
-    """Limits on the versions in build environments."""
-    config_settings: list[str] = []
-    """`KEY=VALUE`, for build backends."""
-    no_build_isolation: bool = False
-    """Whether builds use the installed packages."""
-    ignore_requires_python: bool = False
-    """Whether releases for other Pythons are accepted."""
     requires_python: dict[str, str] = {}
-    """By file."""
-    index_strategy: IndexStrategy | None = None
-    """uv's `index-strategy`; None if it is not set."""
-    ignored: list[str] = []
-    """Like `warnings`, for settings with which the project's tool would choose other packages."""
-    setting_keys: dict[str, str] = {}
-    """The key that a line of `ignored` or `warnings` is about, if it is about a single one."""
-    index_warnings: list[str] = []
-    """Like `warnings`, about indexes. Prefetch has the rules of each tool, and ignores these."""
-    resolution: Resolution = "highest"
-    """Whether the highest or the lowest versions are preferred."""
-    exclude_newer: float | None = None
-    """Seconds since the epoch; files uploaded at or after this time are ignored."""
-    exclude_newer_packages: dict[str, float] = {}
-    """The same by normalized name, in place of `exclude_newer`."""
-    environments: list[str] = []
-    """Markers that limit a universal resolution."""
-    required_environments: list[str] = []
-    """Markers of the environments for which each package must be installable."""
-    uv_settings_files: list[str] = []
-    """The paths of the files whose settings for uv have been applied."""
+    """The Pythons that each project, script or lock file among the requirements supports."""
 
     def apply(self, option: str, value: str = "") -> None:
         """Obey an option of pip that only changes a setting, wherever it is given.
@@ -171,12 +114,6 @@ class Inputs(msgspec.Struct):
             self.choices.append((option, value))
         match option:
             case "--index-url":
-                before = self.index_url or value
-                if before != value and (option, before) not in self.index_lines:
-                    self.ignored.append(
-                        f"a project's index {bare_url(self.written.get(before, before))} is ignored"
-                        " as the default index: a later input names another one"
-                    )
                 self.index_url = value
                 self.index_lines.append((option, value))
             case "--extra-index-url":

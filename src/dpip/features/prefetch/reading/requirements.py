@@ -28,8 +28,8 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from dpip.features.prefetch.reading.needs import LocalProject
+    from dpip.projects.inputs import ProjectInputs
     from dpip.projects.project import UserProject
-    from dpip.resolver.formats.requirements_txt import Inputs
     from dpip.resolver.markers.environment import Target
 
 
@@ -97,7 +97,7 @@ def _with_settings_of_uv_pip(found: Requirements, folder: Path) -> Requirements:
     return replace(found, limits_of_uv_pip=tuple(limits), older_choices_of_uv_pip=tuple(older))
 
 
-def _selection(inputs: Inputs, target: Target) -> InstallRequest:
+def _selection(inputs: ProjectInputs, target: Target) -> InstallRequest:
     request = to_request(inputs, target)
     return InstallRequest(request, tuple(inputs.repositories), tuple(inputs.limits_by_url))
 

@@ -20,8 +20,8 @@ if TYPE_CHECKING:
 
     from dpip.features.prefetch.reading.needs import Needs
     from dpip.projects.files import ProjectFiles
+    from dpip.projects.inputs import ProjectInputs
     from dpip.projects.project import UserProject
-    from dpip.resolver.formats.requirements_txt import Inputs
     from dpip.tools import Tool
 
 
@@ -38,7 +38,7 @@ def with_settings(needs: Needs, project: UserProject) -> Needs:
     )
 
 
-def _limits(tool: Tool, settings: Inputs, pip: Inputs) -> ToolLimits:
+def _limits(tool: Tool, settings: ProjectInputs, pip: ProjectInputs) -> ToolLimits:
     limits = ToolLimits(
         formats=FormatControl(frozenset(settings.no_binary), frozenset(settings.only_binary)),
         exclude_newer=settings.exclude_newer,

@@ -39,7 +39,13 @@ from dpip.features.prefetch.reading.scope import apply_selection, mark_incidenta
 from dpip.features.prefetch.reading.search import find
 from dpip.features.prefetch.reading.unread import unread_files, unread_script
 from dpip.projects import conda
-from dpip.projects.indexes import configured_indexes, credentials_in, credentials_in_variables
+from dpip.projects.indexes import (
+    configured_indexes,
+    credentials_in,
+    credentials_in_variables,
+    project_indexes,
+    unused_login,
+)
 from dpip.projects.lookup import tool_of
 from dpip.projects.reader import is_project
 from dpip.projects.without_builds import working_directory
@@ -278,9 +284,10 @@ def _depends_on(task: InstallTask, other: InstallTask) -> bool:
 
 def _credentials_in_variables(places: Sequence[Path]) -> Mapping[str, Login]:
     # Variables know an index by its name only. Any project below could claim it for its own host.
-    if len(places) == 1:
-        return credentials_in_variables(places[0].resolve(), os.environ)
-    return credentials_in_variables(Path.cwd(), os.environ)
+    folder = places[0].resolve() if len(places) == 1 else Path.cwd()
+    for note in filter(None, (unused_login(x, os.environ) for x in project_indexes(folder))):
+        sys.stderr.write(f"note: {printable(note)}\n")
+    return credentials_in_variables(folder, os.environ)
 
 
 # Recordings

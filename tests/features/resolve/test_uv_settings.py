@@ -1,4 +1,4 @@
-"""`dpip resolve` stops at the settings of uv that it would ignore, and names their options."""
+"""`dpip resolve` obeys the settings of uv wherever they are, or stops and names them."""
 
 from __future__ import annotations
 
@@ -17,10 +17,11 @@ from tests.lib.nodes import node
 from tests.lib.wheels import wheel
 
 import dpip
-from dpip import settings
+from dpip import projects, settings
 from dpip.base.errors import DpipError
 from dpip.base.pip.indexes import public_index_url
 from dpip.client.setup import setup
+from dpip.projects.keys import UV_KEYS, Effect
 from dpip.tools.uv_merge import VARIABLES
 
 pytestmark = pytest.mark.process
@@ -75,18 +76,15 @@ def advised_options(message: str) -> str:
         ("../system/uv/uv.toml", LOWEST),
     ],
 )
-def test_a_new_file_is_named_although_the_result_is_cached(
+def test_a_new_file_counts_although_the_result_is_cached(
     resolve: Resolve, path: str, text: str
 ) -> None:
     resolve.index.switches.max_age = 600
     assert resolve("r.in").err == ""
     write(path, text)
-    first = resolve("r.in", code=2)
-    shown = os.path.abspath(path) if path.startswith("..") else path  # noqa: PTH100
-    assert not first.out
-    assert f"resolution in {shown} (add `--resolution lowest`)" in first.err
-    assert resolve("r.in", code=2) == first
-    assert resolve("r.in --no-config").err == ""
+    assert resolve("r.in").pins == resolve("r.in").pins == {"lamp": "2.0"}
+    for option in ("--no-config", "--isolated", "--resolution highest"):
+        assert resolve(f"r.in -i {resolve.index.url} {option}").pins == {"lamp": "9.0"}
 
 
 def test_a_cached_result_follows_variables_and_the_folder(
@@ -94,66 +92,78 @@ def test_a_cached_result_follows_variables_and_the_folder(
 ) -> None:
     resolve.index.switches.max_age = 600
     write("other/uv.toml", LOWEST)
-    assert resolve("lamp").err == ""
+    assert resolve("lamp").pins == {"lamp": "9.0"}
     with monkeypatch.context() as changed:
         changed.setenv("UV_RESOLUTION", "lowest")
-        assert "the variable UV_RESOLUTION" in resolve("lamp", code=2).err
-    assert resolve("lamp").err == ""
+        assert resolve("lamp").pins == {"lamp": "2.0"}
+    assert resolve("lamp").pins == {"lamp": "9.0"}
     with monkeypatch.context() as changed:
         changed.setenv("UV_CONFIG_FILE", "other/uv.toml")
-        assert IGNORED in resolve("lamp", code=2).err
-    assert resolve("lamp").err == ""
+        assert resolve("lamp").pins == {"lamp": "2.0"}
+    assert resolve("lamp").pins == {"lamp": "9.0"}
     monkeypatch.chdir("other")
-    assert IGNORED in resolve("lamp", code=2).err
+    assert resolve("lamp").pins == {"lamp": "2.0"}
 
 
 @pytest.mark.parametrize(
     ("text", "options"),
     [
-        ('exclude-newer = "2100-01-01"', "--exclude-newer 2100-01-01"),
-        ('exclude-newer-package = {a = "7 days"}', "--exclude-newer-package 'a=7 days'"),
-        ('prerelease = "allow"', "--prerelease allow"),
-        ('prerelease-package = {A = "allow"}', "--prerelease-package A=allow"),
-        ("no-build = true", "--no-build"),
-        ('no-binary-package = ["a", "b"]', "--no-binary a --no-binary b"),
-        ('exclude-dependencies = ["a"]', "--exclude a"),
+        ('prerelease = "allow"', "--pre"),
+        ('prerelease-package = {Lamp = "allow"}', "--pre"),
+        ('exclude-dependencies = ["bulb"]', "--exclude bulb"),
         ('find-links = ["wheels"]', "--find-links wheels"),
-        ("[pip]\nuniversal = true\nno-deps = true", "--universal --no-deps"),
+        ("[pip]\nno-deps = true", "--no-deps"),
+        ("[pip]\ngenerate-hashes = true", "--generate-hashes"),
         ('[pip]\npython-version = "3.9"', "--python-version 3.9"),
-        ('[pip]\npython-platform = "windows"', "--python-platform windows"),
         ("UV_CONSTRAINT=c.txt", "--constraint c.txt"),
-        ("UV_EXCLUDE=c.txt", "--excludes c.txt"),
-        ("UV_NO_BUILD=1", "--no-build"),
-        ("UV_INDEX_STRATEGY=unsafe-best-match", "--index-strategy unsafe-best-match"),
+        ("UV_OVERRIDE=c.txt", "--override c.txt"),
         ("UV_PYTHON=python3.9", "--python-version 3.9"),
     ],
 )
-def test_the_advice_ends_the_error(
+def test_a_setting_has_the_effect_of_its_option(
     resolve: Resolve, monkeypatch: pytest.MonkeyPatch, text: str, options: str
 ) -> None:
-    write("c.txt", "desk\n")
-    Path("wheels").mkdir()
+    newest = wheel("lamp", "10.0", requires=["bulb; python_version > '3.9'"])
+    resolve.index.add("lamp", newest, wheel("lamp", "11.0b1"))
+    resolve.index.add("bulb", wheel("bulb", "1.0"))
+    resolve.add_to_folder("wheels", wheel("lamp", "12.0"))
+    write("c.txt", "lamp<3\n")
+    plain, expected = resolve("r.in"), resolve(f"r.in {options}")
     configure(text, monkeypatch)
+    printed = resolve("r.in")
+    assert (printed.pins, printed.err) == (expected.pins, "")
+    assert printed.out != plain.out
+
+
+@pytest.mark.parametrize("limit", ["2000-01-01", "3000 wks ago", "500000 hrs"])
+def test_the_variable_for_upload_times_counts(
+    resolve: Resolve, monkeypatch: pytest.MonkeyPatch, limit: str
+) -> None:
+    monkeypatch.setenv("UV_EXCLUDE_NEWER", limit)
+    assert "no solution" in resolve("r.in", code=1).err
+    assert resolve("r.in --exclude-newer 2100-01-01").pins == {"lamp": "9.0"}
+
+
+@pytest.mark.parametrize(
+    ("text", "options"),
+    [
+        ('[pip]\npython-platform = "windows"', "--python-platform windows"),
+        ('[pip]\noutput-file = "r.txt"', "--output-file r.txt"),
+        ('upgrade-package = ["a", "b"]', "--upgrade-package a --upgrade-package b"),
+    ],
+)
+def test_the_advice_ends_the_error(resolve: Resolve, text: str, options: str) -> None:
+    write("uv.toml", text)
     assert advised_options(resolve("r.in", code=2).err) == options
     assert IGNORED not in resolve(f"r.in {options}").err
 
 
-@pytest.mark.parametrize(
-    ("text", "options"),
-    [
-        ('config-settings = {a = "b"}', "--config-settings a=b"),
-        ("UV_INSECURE_HOST=index.example", "--trusted-host index.example"),
-    ],
-)
-def test_settings_for_builds_and_connections_only_warn(
-    resolve: Resolve, monkeypatch: pytest.MonkeyPatch, text: str, options: str
-) -> None:
+def test_a_setting_for_builds_only_warns(resolve: Resolve) -> None:
     resolve.index.switches.max_age = 600
-    configure(text, monkeypatch)
+    write("uv.toml", 'extra-build-dependencies = {a = ["b"]}')
     first = resolve("r.in")
-    assert advised_options(first.err) == options
+    assert "uv.toml, line 1: extra-build-dependencies is ignored" in first.err
     assert resolve("r.in") == first
-    assert resolve(f"r.in {options}").err == ""
 
 
 @pytest.mark.parametrize("text", ["offline = true", "UV_OFFLINE=1"])
@@ -164,14 +174,15 @@ def test_a_user_who_set_uv_offline_gets_no_result_from_the_network(
     write("pyproject.toml", PROJECT)
     pins = resolve(given).out
     configure(text, monkeypatch)
-    assert advised_options(resolve(given, code=2).err) == "--offline"
-    assert resolve(f"{given} --offline").out == pins
+    resolve.index.requests.clear()
+    assert resolve(given).out == pins
+    assert not resolve.index.requests
 
 
 def test_pack_stops_too(resolve: Resolve) -> None:
     arguments = "lamp -m lamp:__version__ -o a.pyz"
-    write("uv.toml", LOWEST)
-    assert "resolution in uv.toml" in resolve(arguments, command="pack", code=2).err
+    write("uv.toml", 'torch-backend = "cpu"')
+    assert "torch-backend is ignored" in resolve(arguments, command="pack", code=2).err
     assert not resolve.index.requests
     resolve(f"{arguments} --no-config", command="pack")
     # It chooses its own targets, and writes no lock file.
@@ -179,47 +190,47 @@ def test_pack_stops_too(resolve: Resolve) -> None:
     resolve(arguments, command="pack")
 
 
-def test_the_api_stops_too(resolve: Resolve) -> None:
-    write("uv.toml", f"{LOWEST}\n[pip]\ngenerate-hashes = true")
-    with pytest.raises(DpipError, match=r"resolution in uv\.toml") as stopped:
+@pytest.mark.parametrize("name", ["uv.toml", "pyproject.toml"])
+def test_the_settings_above_a_script_count(
+    resolve: Resolve, company: FixtureIndex, name: str
+) -> None:
+    table = "index" if name == "uv.toml" else "tool.uv.index"
+    write(f"backend/{name}", f'[[{table}]]\nurl = "{company.url}"')
+    write("backend/scripts/tool.py", '# /// script\n# dependencies = ["lamp"]\n# ///\n')
+    resolve("backend/scripts/tool.py -o tool.pyz", command="pack")
+    assert resolve("backend/scripts/tool.py").pins == {"lamp": "1.0"}
+    assert not resolve.index.requests
+
+
+def test_the_api_obeys_and_stops_too(resolve: Resolve) -> None:
+    write("uv.toml", 'torch-backend = "cpu"')
+    with pytest.raises(DpipError, match="torch-backend is ignored") as stopped:
         dpip.resolve("lamp")
     assert "no_config=True" in stopped.value.hint
     assert not resolve.index.requests
+    write("uv.toml", f"{LOWEST}\n[pip]\ngenerate-hashes = true")
     assert [*map(str, dpip.resolve("lamp", no_config=True))] == ["lamp==9.0"]
-    assert [*map(str, dpip.resolve("lamp", prefer="lowest"))] == ["lamp==2.0"]
+    assert [*map(str, dpip.resolve("lamp"))] == ["lamp==2.0"]
 
 
-def test_overrides_are_named_although_there_is_no_solution(resolve: Resolve) -> None:
-    write("pyproject.toml", '[tool.uv]\noverride-dependencies = ["lamp == 2.0"]')
-    said = resolve("'lamp>9'", code=2).err
-    assert "override-dependencies in pyproject.toml (write them to a file, and add" in said
-    write("o.txt", "lamp==2.0\n")
-    assert resolve("'lamp>9' --override o.txt --no-annotate") == ("lamp==2.0\n", "")
-
-
-def test_each_key_of_the_reference_that_changes_a_result_is_named(resolve: Resolve) -> None:
-    page = (Path(__file__).parents[3] / "docs/manual/resolving.md").read_text("utf-8")
-    rows = page.partition("| keys of uv |")[2].partition("\n\n")[0].splitlines()
-    keys = {key for row in rows[3:-1] for key in re.findall(r"`([\w-]+)`", row.split("|")[1])}
-    keys = (keys | set(VARIABLES.values())) - {"pip", "index", "index-url", "extra-index-url"}
-    write("uv.toml", "".join(f'{key} = "x"\n' for key in keys - {"universal"}))
+def test_each_key_that_is_said_to_stop_is_named(resolve: Resolve) -> None:
+    stopping = {Effect.STOPS, Effect.OPTION, Effect.SPLITS}
+    keys = {key for key, effect in UV_KEYS.items() if effect in stopping}
+    write("uv.toml", "".join(f'{key} = "x"\n' for key in keys))
     said = resolve("r.in --universal", code=2).err
-    assert said.count(IGNORED) == 1
-    serious = set(re.findall(r"([\w-]+) in uv.toml", said))
-    others = keys - serious - {"universal"}
-    assert all(re.search("build|config-settings|no-proxy|host", key) for key in others)
-    write("uv.toml", "".join(f'{key} = "x"\n' for key in others))
-    assert set(re.findall(r"([\w-]+) in uv.toml", resolve("r.in").err)) == others
+    assert set(re.findall(r"line \d+: ([\w-]+) is ignored", said)) == keys
 
 
 @pytest.mark.parametrize(
     "text",
     [
-        'link-mode = "copy"\nnew-key = 1\n[pip]\nno-header = true',
+        'link-mode = "copy"\n[pip]\nno-header = true',
         'resolution = "highest"\nno-build = false\nexclude-newer = false\nfind-links = []',
         'fork-strategy = "requires-python"\nindex-strategy = "first-index"',
         f'{LOWEST}\n[pip]\nresolution = "highest"',
         '[[index]]\nname = "torch"\nurl = "https://torch.example/"\nexplicit = true',
+        'fork-strategy = "fewest"',
+        f'build-constraint-dependencies = [{{requirement = "a==1", hashes = ["sha256:{"0" * 64}"]}}]',
         "UV_LINK_MODE=copy",
         "UV_NO_BUILD=0",
         "UV_INDEX_URL=",
@@ -245,44 +256,84 @@ def test_what_setup_has_written_is_harmless(
 def test_a_file_that_cannot_be_read_is_named(resolve: Resolve) -> None:
     write("uv.toml", "resolution =")
     for options in ("", f"--index-url {resolve.index.url}"):
-        assert "uv.toml (cannot be read" in resolve(f"r.in {options}", code=2).err
+        assert "uv.toml is not valid TOML" in resolve(f"r.in {options}", code=2).err
 
 
 def test_the_settings_of_a_named_project_count(resolve: Resolve) -> None:
     write("pyproject.toml", f"{PROJECT}[tool.uv]\n{LOWEST}")
     write(USER_FILE, 'resolution = "lowest-direct"')
     assert resolve("pyproject.toml --no-annotate") == ("lamp==2.0\n", "")
-    write(USER_FILE, "no-build = true")
-    assert "result: no-build in " in resolve("pyproject.toml", code=2).err
+    write(USER_FILE, 'constraint-dependencies = ["lamp>2"]')
+    assert resolve("pyproject.toml --no-annotate") == ("lamp==9.0\n", "")
     assert resolve("pyproject.toml --no-annotate --no-config") == ("lamp==2.0\n", "")
 
 
 INDEXES = [
-    ('[[index]]\nurl = "URL"', "--extra-index-url"),
-    ('[[index]]\nurl = "URL"\ndefault = true', "--index-url"),
-    ('[pip]\nindex-url = "URL"', "--index-url"),
-    ('extra-index-url = ["URL"]', "--extra-index-url"),
-    ("UV_INDEX=company=URL", "--extra-index-url"),
-    ("UV_EXTRA_INDEX_URL=URL", "--extra-index-url"),
-    ("UV_DEFAULT_INDEX=URL", "--index-url"),
-    ("UV_INDEX_URL=URL", "--index-url"),
+    '[[index]]\nurl = "URL"',
+    '[[index]]\nurl = "URL"\ndefault = true',
+    '[pip]\nindex-url = "URL"',
+    'extra-index-url = ["URL"]',
+    "UV_INDEX=company=URL",
+    "UV_EXTRA_INDEX_URL=URL",
+    "UV_DEFAULT_INDEX=URL",
+    "UV_INDEX_URL=URL",
 ]
 
 
-@pytest.mark.parametrize(("text", "option"), INDEXES)
-def test_an_index_stops_the_command_before_any_request(
-    resolve: Resolve, company: FixtureIndex, monkeypatch: pytest.MonkeyPatch, text: str, option: str
+@pytest.mark.parametrize("given", ["r.in", "app/pyproject.toml"])
+@pytest.mark.parametrize("text", INDEXES)
+def test_an_index_counts_and_stays_out_of_the_output(
+    resolve: Resolve, company: FixtureIndex, monkeypatch: pytest.MonkeyPatch, text: str, given: str
 ) -> None:
+    write("app/pyproject.toml", PROJECT)
     configure(
         text.replace('URL"', f'{company.url}"').replace("=URL", f"={company.url}"), monkeypatch
     )
-    said = resolve("r.in", code=2).err
-    assert resolve.index.requests + company.requests == []
-    assert advised_options(said) == f"{option} {company.url}"
-    followed = resolve(f"r.in {advised_options(said)}")
-    assert followed.pins == {"lamp": "1.0"}
-    assert IGNORED not in followed.err
-    assert resolve("r.in --no-config --no-annotate") == ("lamp==9.0\n", "")
+    assert resolve(f"{given} --no-annotate -o -") == ("lamp==1.0\n", "")
+    assert not resolve.index.requests
+    assert resolve(f"{given} --no-config --no-annotate") == ("lamp==9.0\n", "")
+
+
+@pytest.mark.parametrize(
+    "text",
+    ['[[proxy-index]]\nname = "m"\nurl = "URL"\nproxy-for = "pypi"', "UV_PROXY_INDEX=m=URL"],
+)
+def test_a_mirror_that_setup_did_not_write_stops(
+    resolve: Resolve, company: FixtureIndex, monkeypatch: pytest.MonkeyPatch, text: str
+) -> None:
+    configure(text.replace("URL", company.url), monkeypatch)
+    assert "proxy-index is ignored" in resolve("r.in", code=2).err
+    assert not resolve.index.requests
+    write("pyproject.toml", PROJECT)
+    assert any("proxy-index" in line for line in not_understood())
+
+
+def not_understood() -> list[str]:
+    return projects.read(Path("pyproject.toml")).not_understood.deciding
+
+
+@pytest.mark.parametrize("path", ["uv.toml", USER_FILE])
+@pytest.mark.parametrize(
+    "line",
+    [
+        "exclude-newer = false",
+        "exclude-newer-package = {lamp = false}",
+        "ignore-error-codes = [403]",
+        "new-key = 1",
+    ],
+)
+def test_keys_of_an_index_that_stop(resolve: Resolve, path: str, line: str) -> None:
+    write("pyproject.toml", PROJECT)
+    write(path, f'[[index]]\nurl = "{resolve.index.url}"\n{line}')
+    key = line.split()[0]
+    assert f"index[0].{key} is ignored" in resolve("pyproject.toml", code=2).err
+    assert any(key in text for text in not_understood())
+
+
+def test_a_projects_setting_for_pypi_is_not_written(resolve: Resolve) -> None:
+    index = f'[[tool.uv.index]]\nurl = "{public_index_url()}"\ndefault = true'
+    write("pyproject.toml", PROJECT.replace('"lamp"', "") + index)
+    assert "--index-url" not in resolve("pyproject.toml --offline").out
 
 
 ORDERS = [
@@ -302,7 +353,7 @@ ORDERS = [
 
 @pytest.mark.full
 @pytest.mark.parametrize(("text", "variable"), ORDERS)
-def test_the_advice_has_the_indexes_in_the_order_of_the_real_uv(
+def test_the_indexes_are_in_the_order_of_the_real_uv(
     resolve: Resolve,
     company: FixtureIndex,
     monkeypatch: pytest.MonkeyPatch,
@@ -325,27 +376,18 @@ def test_the_advice_has_the_indexes_in_the_order_of_the_real_uv(
         # Behind this dead proxy, uv cannot ask the public index for the name.
         environ = os.environ | {"HTTPS_PROXY": "http://127.0.0.1:9", "UV_NO_CACHE": "1"}
         of_uv = subprocess.check_output([*argv, "-p", sys.executable], text=True, env=environ)
-        options = advised_options(resolve("r.in", code=2).err)
-        followed = resolve(f"r.in {options} --no-annotate")
+        followed = resolve("r.in --no-annotate")
     assert followed.out == of_uv
     assert IGNORED not in followed.err
 
 
-def test_the_public_index_is_in_the_advice_if_uv_asks_it_first(resolve: Resolve) -> None:
-    urls = [public_index_url(), "https://company.example/simple"]
-    write("uv.toml", "".join(f'[[index]]\nurl = "{url}"\n' for url in urls))
-    expected = " ".join(f"--extra-index-url {url}" for url in urls)
-    assert advised_options(resolve("r.in", code=2).err) == expected
-
-
-def test_the_own_node_keeps_its_place_in_the_advice(
+def test_the_own_node_keeps_its_place(
     resolve: Resolve, company: FixtureIndex, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     company.add("desk", wheel("desk", "1.0"))
     with node(settings.load().home, "--index-url", resolve.index.url) as running:
         monkeypatch.setenv("UV_INDEX", f"{running.url}/simple/ {company.url}")
-        options = advised_options(resolve("lamp desk", code=2).err)
-        followed = resolve(f"lamp desk {options}")
+        followed = resolve("lamp desk")
     assert followed.pins == {"desk": "1.0", "lamp": "9.0"}
     assert IGNORED not in followed.err
 
@@ -355,30 +397,18 @@ def test_an_index_in_a_folder_is_not_replaced_in_silence(resolve: Resolve) -> No
     Path("wheels").mkdir()
     Path("wheels", lamp.filename).write_bytes(lamp.content)
     write("uv.toml", '[[index]]\nurl = "wheels"')
-    assert "serve it over HTTP" in resolve("r.in -f wheels", code=2).err
+    assert "cannot read the index" in resolve("r.in", code=2).err
 
     write("uv.toml", '[[index]]\nurl = "wheels"\nformat = "flat"')
-    assert advised_options(resolve("r.in", code=2).err) == "--find-links wheels"
-    assert "a newer version on an index then wins" in resolve("r.in -f wheels", code=2).err
+    assert "a newer version on an index wins" in resolve("r.in", code=2).err
 
     write("uv.toml", '[[index]]\nurl = "wheels"\nformat = "flat"\ndefault = true')
-    options = advised_options(resolve("r.in", code=2).err)
-    followed = resolve(f"r.in {options}")
-    assert followed.pins == {"lamp": "1.0"}
-    assert IGNORED not in followed.err
+    assert resolve("r.in --no-annotate") == ("lamp==1.0\n", "")
 
 
-@pytest.mark.parametrize(
-    ("text", "advice"),
-    [
-        ('[[index]]\nurl = "URL"\nexplicit = true\ndefault = true', "turns the public index off"),
-        ('[[index]]\nurl = "URL"\nexclude-newer = "2020-01-01"', "no option for its exclude-newer"),
-        ('[pip]\npython-platform = "wasm32-pyodide2024"', "does not know that platform"),
-    ],
-)
-def test_settings_that_no_option_can_replace(resolve: Resolve, text: str, advice: str) -> None:
-    write("uv.toml", text.replace("URL", resolve.index.url))
-    assert advice in resolve("r.in", code=2).err
+def test_an_explicit_default_index_stops(resolve: Resolve) -> None:
+    write("uv.toml", f'[[index]]\nurl = "{resolve.index.url}"\nexplicit = true\ndefault = true')
+    assert "is ignored for an explicit index" in resolve("r.in", code=2).err
 
 
 def test_an_option_may_override_a_setting(resolve: Resolve) -> None:
@@ -391,48 +421,52 @@ def test_a_variable_may_name_an_explicit_index(
 ) -> None:
     write("uv.toml", f'[[index]]\nname = "company"\nurl = "{company.url}"\nexplicit = true')
     monkeypatch.setenv("UV_INDEX", "company")
-    assert f"--extra-index-url {company.url}" in resolve("r.in", code=2).err
+    assert resolve("r.in").pins == {"lamp": "1.0"}
 
 
-def test_a_command_that_names_another_index_stops(resolve: Resolve, company: FixtureIndex) -> None:
+def test_a_variable_does_not_move_a_source_in_silence(
+    resolve: Resolve, company: FixtureIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    index = f'[[tool.uv.index]]\nname = "a"\nurl = "{resolve.index.url}"\nexplicit = true'
+    write("pyproject.toml", f'{PROJECT}[tool.uv.sources]\nlamp.index = "a"\n{index}')
+    monkeypatch.setenv("UV_INDEX", f"a={company.url}")
+    assert "for the sources that name a" in resolve("pyproject.toml", code=2).err
+
+
+def test_a_command_that_names_another_index(resolve: Resolve, company: FixtureIndex) -> None:
     write("uv.toml", f'[[index]]\nurl = "{company.url}"')
     write("extra.in", f"--extra-index-url {resolve.index.url}\nlamp\n")
     write("named.in", f"--index-url {resolve.index.url}\nlamp\n")
     for arguments in (f"r.in -i {resolve.index.url}", "named.in", "extra.in"):
-        said = resolve(arguments, code=2).err
-        assert f"index in uv.toml (add `--extra-index-url {company.url}`)" in said
+        assert resolve(arguments).pins == {"lamp": "1.0"}
+    write("uv.toml", f'index-url = "{company.url}"')
+    assert "an earlier input names another one" in resolve("named.in", code=2).err
     assert not resolve.index.requests
     # For uv too, the option replaces the default index.
-    write("uv.toml", f'index-url = "{company.url}"')
-    assert resolve(f"r.in -i {resolve.index.url}").err == ""
+    assert resolve(f"r.in -i {resolve.index.url}").pins == {"lamp": "9.0"}
 
 
-def test_known_indexes_do_not_stop_the_command(
-    resolve: Resolve, company: FixtureIndex, monkeypatch: pytest.MonkeyPatch
+def test_the_public_index_and_the_own_node_stand_for_the_default(
+    resolve: Resolve, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("PIP_EXTRA_INDEX_URL", company.url)
-    of_pip = [company.url.replace("://", "://ann:secret@"), resolve.index.url.rstrip("/")]
-    known = [*of_pip, public_index_url(), f"{settings.load().url}/simple/"]
-    monkeypatch.setenv("UV_INDEX", " ".join(known))
-    assert resolve("r.in").err == ""
-    # uv would take another package of the same name, because it asks them in the other order.
-    monkeypatch.setenv("UV_INDEX", " ".join(reversed(of_pip)))
-    said = resolve("r.in", code=2).err
-    assert IGNORED in said
-    assert resolve(f"r.in {advised_options(said)} --no-annotate") == ("lamp==9.0\n", "")
-    monkeypatch.setenv("UV_INDEX", "http://node.example:4747/simple/")
-    assert IGNORED in resolve("r.in", code=2).err
+    monkeypatch.setenv("UV_INDEX", f"{public_index_url()} {settings.load().url}/simple/")
+    assert resolve("r.in --no-annotate") == ("lamp==9.0\n", "")
 
 
+@pytest.mark.parametrize("text", ['index-url = "URL"', '[[index]]\nurl = "URL"', "UV_INDEX=URL"])
 def test_credentials_are_neither_shown_nor_cached(
-    resolve: Resolve, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+    resolve: Resolve,
+    company: FixtureIndex,
+    monkeypatch: pytest.MonkeyPatch,
+    tmp_path: Path,
+    text: str,
 ) -> None:
-    resolve.index.switches.max_age = 600
-    monkeypatch.setenv("UV_INDEX", "https://ann:hunter2@company.example/simple/")
-    said = resolve("r.in", code=2).err + resolve(f"r.in -i {resolve.index.url}", code=2).err
-    assert said.count("https://company.example/simple/`, with the credentials") == 2
-    assert "hunter2" not in said
-    resolve("r.in --no-config")
+    company.switches.max_age, company.switches.credentials = 600, ("ann", "hunter2")
+    configure(text.replace("URL", company.url), monkeypatch)
+    for options in ("", "--emit-index-url", "--format json", "--format pylock"):
+        printed = resolve(f"r.in {options}")
+        assert "1.0" in printed.out
+        assert "hunter2" not in "".join(printed)
     cached = (path.read_bytes() for path in (tmp_path / "cache").rglob("*") if path.is_file())
     assert not any(b"hunter2" in each for each in cached)
 
@@ -443,7 +477,7 @@ def test_the_variables_are_those_of_the_real_uv() -> None:
     text = subprocess.check_output([uv, "help", "pip", "compile"], text=True)
     # uv obeys these too, but its help does not say so.
     hidden = {"UV_PYTHON", "UV_NO_BINARY", "UV_NO_BINARY_PACKAGE", "UV_NO_BUILD"}
-    hidden.add("UV_NO_BUILD_PACKAGE")
+    hidden |= {"UV_NO_BUILD_PACKAGE", "UV_PROXY_INDEX"}
     harmless = (
         "CACHE|CONFIG|PROGRESS|PROJECT|WORKING_DIR|PYTHON|CERTS|TLS|LINK_MODE|KEYRING|COMMAND"
     )
