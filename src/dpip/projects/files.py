@@ -46,7 +46,7 @@ class ProjectFiles:
         read_url: Callable[[str], bytes] | None = None,
         confines_includes: bool = False,
     ) -> None:
-        self._confines_includes = confines_includes
+        self.confines_includes = confines_includes
         self.texts: dict[Path, str] = {}
         """All regular files that were read."""
         self.remote_texts: dict[str, str] = {}
@@ -105,7 +105,7 @@ class ProjectFiles:
     def _folder_left_by(self, path: Path) -> Path | None:
         """Return the folder in which a file has to be, if it is not in there."""
         folder = self._inside
-        if folder is None and self._confines_includes and not _is_stream(str(path)):
+        if folder is None and self.confines_includes and not _is_stream(str(path)):
             folder = folder_for_includes(str(path))
         return None if folder is None or _is_inside(path, folder) else folder
 
@@ -120,7 +120,7 @@ class ProjectFiles:
                 path = path_of(location) if location.startswith("file:") else Path(location)
                 if not _is_inside(path, inside):
                     raise UsageError(f"{location} is not read: it is outside of {inside}")
-            elif self._confines_includes and not inside:
+            elif self.confines_includes and not inside:
                 # The user has named the first file, which may be a pipe.
                 inside = folder_for_includes(location)
             if size <= MAX_SIZE:

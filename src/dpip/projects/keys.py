@@ -49,15 +49,16 @@ UV_KEYS = _effects(
             no-build-isolation no-build-isolation-package no-proxy
         """,
         Effect.HARMLESS: """
-            add-bounds allow-empty-requirements annotation-style audit break-system-packages
-            build-backend cache-dir cache-keys check-url compile-bytecode concurrent-builds
-            concurrent-downloads concurrent-installs conflicts custom-compile-command default-groups
-            emit-index-annotation emit-marker-expression graalpy-install-mirror keyring-provider
-            link-mode managed native-tls no-cache no-header no-strip-extras prefix preview
-            preview-features publish-url pyodide-install-mirror pypy-install-mirror python-downloads
-            python-downloads-json-url python-install-mirror python-preference reinstall
-            reinstall-package require-hashes required-version strict system system-certs target
-            tls-ca-store trusted-publishing verify-hashes
+            add-bounds allow-empty-requirements annotation-style attestations audit
+            break-system-packages build-backend cache-dir cache-keys check-url compile-bytecode
+            concurrent-builds concurrent-downloads concurrent-installs conflicts
+            custom-compile-command default-groups emit-index-annotation emit-marker-expression
+            graalpy-install-mirror keyring-provider link-mode managed native-tls no-cache no-header
+            no-strip-extras prefix preview preview-features publish-url pyodide-install-mirror
+            pypy-install-mirror python-downloads python-downloads-json-url python-install-mirror
+            python-preference reinstall reinstall-package require-build-hashes require-hashes
+            required-version strict system system-certs target tls-ca-store trusted-publishing
+            verify-hashes
         """,
     }
 )

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.base.http.urls import index_root
 from dpip.base.secrets.url_secrets import expand_variables, hide_secrets
-from dpip.projects.keys import GUIDING
+from dpip.projects.keys import GUIDING, UV_KEYS, Effect
 from dpip.tools import is_lock
 from dpip.tools.files import (
     PROJECT_FILE,
@@ -337,6 +337,8 @@ def only_guides_resolving(key: str) -> bool:
 def is_deciding(key: str) -> bool:
     """Return whether a setting, by its name, changes which files a tool asks for."""
     key = key.replace("_", "-")
-    if key == "index-strategy":
-        return False  # It is obeyed.
+    if key in {"index-strategy", "proxy-index"}:
+        return False  # The first is obeyed, and `uv.py` looks at the entries of the second.
+    if UV_KEYS.get(key) is Effect.STOPS:
+        return True
     return key in _DECIDING_NAMES or re.search("|".join(_DECIDING), key) is not None

@@ -79,7 +79,8 @@ class OuterSettings(msgspec.Struct):
         found: list[Path] = []
         for folder in (root.folder, Path.cwd()):
             check_no_skipped_index(folder, self.environ)
-            root.files.check_uv_settings(folder)
+            if root.files.confines_includes:
+                root.files.check_uv_settings(folder)
             found += settings_of_uv((), folder, self.environ).files
         # Both searches end with the files of the user and the system, which have to stay last.
         ordered = reversed(dict.fromkeys(reversed(found)))
@@ -108,10 +109,13 @@ def apply_settings(
     files, variables = {of_uv.path: of_uv}, {}
     if outer is not None:
         variables = {} if outer.applied else dict(outer.environ)
+        # At the root of the file system, uv finds only the files of the user and the system.
+        of_user = settings_of_uv((), Path(root.folder.anchor), outer.environ).files
         for path in outer.take_files(root, of_uv.path):
             keys = UV if path.name == pyproject.PROJECT_FILE else ()
             # The user's file may be a link, which the limits on a clone's files would forbid.
-            files[path] = _File(path, ProjectFiles().document(path), inputs, keys, is_outer=True)
+            document, is_found = ProjectFiles().document(path), path not in of_user
+            files[path] = _File(path, document, inputs, keys, is_outer=True, is_found=is_found)
     merged = UvSettings(
         {path: file.document.get(dict, *file.uv_table) for path, file in files.items()},
         variables,
@@ -153,6 +157,8 @@ class _File(msgspec.Struct):
     inputs: ProjectInputs
     uv_table: Keys
     is_outer: bool = False
+    is_found: bool = False
+    """Whether it is an outer file that is not the user's, and so may have come with a clone."""
 
     def report(self, keys: Keys, effect: str = "is ignored", severity: Severity = "stop") -> None:
         """Note a key that is not obeyed."""
@@ -195,7 +201,7 @@ class _Places(msgspec.Struct):
             counts = setting in self.merged.in_force or (is_replaced and setting.key in _OF_LOCKS)
             # uv refuses an invalid value even if another one overrides it.
             inputs = self.inputs if counts else ProjectInputs()
-            reader = _UvKeys(file.path, file.document, inputs, file.uv_table, merged=self.merged)
+            reader = _UvKeys(file.path, file.document, inputs, file.uv_table, is_found=file.is_found, merged=self.merged)
             reader.apply((*file.uv_table, *setting.keys))
             if is_replaced and not counts:
                 effect = "is ignored: as for `uv pip compile`, uv.toml replaces [tool.uv]"
@@ -305,6 +311,8 @@ class _UvKeys(_File, kw_only=True):
                     self.add_link(place)
             case "no-index":
                 inputs.no_index |= document.get(bool, *keys)
+            case "allow-insecure-host" if self.is_found and value:
+                self.report(keys, "is ignored outside of a project: add `--trusted-host`", "warning")
             case "allow-insecure-host":
                 inputs.trusted_hosts += self.strings(keys)
             case "prerelease":

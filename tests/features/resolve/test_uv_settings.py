@@ -158,6 +158,13 @@ def test_the_advice_ends_the_error(resolve: Resolve, text: str, options: str) ->
     assert IGNORED not in resolve(f"r.in {options}").err
 
 
+def test_a_found_file_turns_off_no_check_of_certificates(resolve: Resolve) -> None:
+    write(USER_FILE, 'allow-insecure-host = ["own.example"]')
+    assert resolve("r.in").err == ""
+    write("uv.toml", 'allow-insecure-host = ["index.example"]')
+    assert "allow-insecure-host is ignored" in resolve("r.in").err
+
+
 def test_a_setting_for_builds_only_warns(resolve: Resolve) -> None:
     resolve.index.switches.max_age = 600
     write("uv.toml", 'extra-build-dependencies = {a = ["b"]}')

@@ -77,6 +77,8 @@ def _with_advice(finding: Finding, given: CommandInputs, args: Mapping[str, Any]
         return None
     if key == "no-build-isolation" and options.no_build_isolation:
         return None
+    if key == "allow-insecure-host" and options.trusted_host:
+        return None
     if key == "torch-backend" and (options.index_url or options.extra_index_url):
         return None  # The user has named PyTorch's index.
     if effect not in {Effect.OPTION, Effect.SWITCH}:

@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 def with_default_python(options: ResolveOptions) -> ResolveOptions:
     """Return options with a Python: their own, that of uv's settings, or the environment's."""
     if not (options.python_version or options.no_config or options.isolated):
-        options = replace(options, python_version=wanted_python())
+        options = replace(options, python_version=wanted_python(options))
     if options.python_version or not (version := target_version(os.environ)):
         return options
     named = NamedPython.parse(version)

@@ -37,8 +37,9 @@ _FILE_VARIABLES = {
 """Each with the option that replaces it."""
 
 
-def _settings() -> UvSettings:
-    ProjectFiles().check_uv_settings(Path.cwd())
+def _settings(*, is_untrusted: bool) -> UvSettings:
+    if is_untrusted:
+        ProjectFiles().check_uv_settings(Path.cwd())
     return settings_of_uv_pip(Path.cwd(), os.environ)
 
 
@@ -46,9 +47,9 @@ def set_switches(args: argparse.Namespace, irrelevant: Collection[str] = ()) -> 
     """Turn on the flags that uv's settings have, unless the command line has their opposites."""
     if args.no_config:
         return
-    for setting in _settings().in_force:
+    for setting in _settings(is_untrusted=args.no_build).in_force:
         key = setting.key
-        is_on = UV_KEYS.get(key) is Effect.SWITCH and setting.value is True
+        is_on = UV_KEYS.get(key) is Effect.SWITCH and setting.value is True and "python" not in key
         if is_on and not (key in irrelevant or is_turned_off(key, vars(args).get("argv", ()))):
             setattr(args, key.replace("-", "_"), True)
 
@@ -68,9 +69,9 @@ def with_files_of_variables(options: ResolveOptions) -> ResolveOptions:
     return replace(options, **files)
 
 
-def wanted_python() -> str | None:
+def wanted_python(options: ResolveOptions) -> str | None:
     """Return the version that uv's settings ask for; None if the user's Python meets them."""
-    settings = _settings()
+    settings = _settings(is_untrusted=options.no_build)
     request = str(settings.value("python-version") or settings.value("python") or "")
     if not request or is_met(request, target_version(os.environ)):
         return None
