@@ -1,6 +1,6 @@
 """A distant company mirror: TLS, a delay, no metadata files, no validators for pages.
 
-    python -m benchmarks.recorded_index FOLDER CERTIFICATE RTT_MS MBIT MAX_AGE [KIND]
+    python -m benchmarks.recorded_index FOLDER CERTIFICATE RTT_MS MBIT MAX_AGE [KIND [proxy]]
 
 Pages and files are replayed from FOLDER. What is missing there is recorded first, from the index
 that pip is configured with. A response takes one round trip, the first on a connection three (TCP
@@ -9,6 +9,9 @@ may use pages for that many seconds, as PyPI allows. The server prints its URL, 
 standard input is closed.
 
 The KIND "pypi" has metadata files and validators, and the KIND "slow" takes 300 ms for each page.
+
+With "proxy", the server stands in for PyPI itself, so that tools and nodes keep their default
+index: the URL that it prints is for HTTPS_PROXY, and every tunnel ends here.
 """
 
 from __future__ import annotations
@@ -24,17 +27,21 @@ import weakref
 from collections import defaultdict
 from functools import cache
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from aiohttp import web
 from msgspec.structs import replace
 
-from dpip.base.pip.indexes import pip_indexes
+from dpip.base.pip.indexes import pip_indexes, public_index_url
 from dpip.resolver.metadata.local_archives import wheel_metadata
 from dpip.settings import load
 from dpip.simple.client import IndexClient
 from dpip.simple.codecs.json_codec import decode_json_page, encode_json_page
 from dpip.simple.codecs.rendering import compress
 from dpip.simple.repository import ProjectNotFound
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
 
 PIECE = 2**16
 SLOW_PAGE = 0.3
@@ -46,10 +53,19 @@ FILE_HEADERS = {"Content-Type": "application/octet-stream", "Cache-Control": "ma
 
 class RecordedIndex:
     def __init__(
-        self, folder: Path, url: str, round_trip: float, rate: float, *, max_age: int, kind: str
+        self,
+        folder: Path,
+        url: str | None,
+        round_trip: float,
+        rate: float,
+        *,
+        max_age: int,
+        kind: str,
     ) -> None:
+        """Without a `url` of its own, it replays PyPI, and files keep their URLs."""
         configured = pip_indexes(load().url)
-        self._upstream = IndexClient(configured.index_url, configured.connection)
+        upstream = configured.index_url if url else public_index_url()
+        self._upstream = IndexClient(upstream, configured.connection)
         self._folder = folder
         self._kind = kind
         self._url = url
@@ -78,7 +94,7 @@ class RecordedIndex:
             files = tuple(
                 replace(
                     file,
-                    url=f"{self._url}/files/{file.filename}",
+                    url=f"{self._url}/files/{file.filename}" if self._url else file.url,
                     core_metadata={} if is_pypi and file.is_wheel else None,
                 )
                 for file in project.files
@@ -152,10 +168,35 @@ def _save(path: Path, data: bytes) -> None:
     partial.replace(path)
 
 
+async def _accept_tunnels(
+    listener: socket.socket, protocol: Callable[[], asyncio.Protocol], context: ssl.SSLContext
+) -> None:
+    """Answer each CONNECT, and then serve the connection as the host that it has named."""
+    loop = asyncio.get_running_loop()
+
+    async def serve_tunnel(connection: socket.socket) -> None:
+        with contextlib.suppress(OSError):
+            head = b""
+            while not head.endswith(b"\r\n\r\n"):
+                if not (piece := await loop.sock_recv(connection, PIECE)):
+                    connection.close()
+                    return
+                head += piece
+            await loop.sock_sendall(connection, b"HTTP/1.1 200 OK\r\n\r\n")
+            await loop.connect_accepted_socket(protocol, connection, ssl=context)
+
+    listener.setblocking(False)
+    async with asyncio.TaskGroup() as tunnels:
+        while True:
+            connection, _ = await loop.sock_accept(listener)
+            tunnels.create_task(serve_tunnel(connection))
+
+
 async def serve(folder: str, certificate: str, rtt_ms: str, mbit: str, *more: str) -> None:
-    max_age, kind = (*more, *("0", "")[len(more) :])
+    max_age, kind, proxy = (*more, *("0", "", "")[len(more) :])
     listener = socket.create_server(("127.0.0.1", 0))
-    url = f"https://localhost:{listener.getsockname()[1]}"
+    port = listener.getsockname()[1]
+    url = None if proxy else f"https://localhost:{port}"
     index = RecordedIndex(
         Path(folder),
         url,
@@ -167,13 +208,21 @@ async def serve(folder: str, certificate: str, rtt_ms: str, mbit: str, *more: st
     application = web.Application()
     application.router.add_get("/simple/{name:[a-z0-9-]+}/", index.page)
     application.router.add_get("/files/{name}", index.file)
+    application.router.add_get("/packages/{folders:.+}/{name}", index.file)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.load_cert_chain(certificate)
     runner = web.AppRunner(application, shutdown_timeout=1)
     await runner.setup()
-    await web.SockSite(runner, listener, ssl_context=context).start()
-    print(f"{url}/simple/", flush=True)
-    await asyncio.to_thread(sys.stdin.read)
+    if proxy:
+        assert runner.server is not None
+        accepting = asyncio.create_task(_accept_tunnels(listener, runner.server, context))
+        print(f"http://127.0.0.1:{port}", flush=True)
+        await asyncio.to_thread(sys.stdin.read)
+        accepting.cancel()
+    else:
+        await web.SockSite(runner, listener, ssl_context=context).start()
+        print(f"{url}/simple/", flush=True)
+        await asyncio.to_thread(sys.stdin.read)
     await runner.cleanup()
     await index.close()
 

@@ -173,7 +173,7 @@ class Bench:
         else:
             venv.create(path, symlinks=True)
             environ["VIRTUAL_ENV"] = str(path)
-        _add_pip(path)
+        add_pip(path)
         if situation == PIP_CONF:
             config = path.with_name("pip.conf")
             config.write_text(f"[global]\nindex-url = {environ.pop('PIP_INDEX_URL')}\n")
@@ -339,7 +339,8 @@ def _certificates(folder: Path) -> tuple[Path, Path]:
     return certificate, bundle
 
 
-def _add_pip(path: Path) -> None:
+def add_pip(path: Path) -> None:
+    """Copy the pip that runs the benchmark into a virtual environment."""
     (site,) = path.glob("lib/*/site-packages")
     for installed in Path(sysconfig.get_path("purelib")).glob("pip*"):
         if installed.name.partition("-")[0] == "pip":
