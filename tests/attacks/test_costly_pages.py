@@ -27,7 +27,8 @@ from dpip.base.handlers.requests import CLIENT_LABEL, open_resources, resources
 from dpip.base.handlers.turns import Turns
 from dpip.cache.files import archive_metadata
 from dpip.features.team import protocol
-from dpip.node.relay.host_links import HostLinks, Links
+from dpip.node.relay import host_paths
+from dpip.node.relay.host_links import Links, choose_links
 from dpip.simple import archive_metadata as archives
 from dpip.simple.model import File, Project
 from dpip.simple.page import Page, PageRequest
@@ -243,13 +244,13 @@ class TestRunningNode:
         turns: list[str],
         monkeypatch: pytest.MonkeyPatch,
     ) -> None:
-        of_public, turns_before = HostLinks.of_public, list[int]()
+        turns_before: list[int] = []
 
-        def noting(*arguments: Any, is_outage: bool) -> Links:
+        def noting(*arguments: Any) -> Links | None:
             turns_before.append(len(turns))
-            return of_public(*arguments, is_outage=is_outage)
+            return choose_links(*arguments)
 
-        monkeypatch.setattr(HostLinks, "of_public", noting)
+        monkeypatch.setattr(host_paths, "choose_links", noting)
         host = index.origin.removeprefix("http://")
         assert ask(running.url, f"/upstream/{host}/pypi/big/json").status == 200
         assert turns_before == [1]

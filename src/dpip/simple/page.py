@@ -176,6 +176,11 @@ class PageResponse(msgspec.Struct, frozen=True, dict=True):
         return cls(f"{index_url}{page.name}/", 200, headers, json_codec.encode_json_page(page))
 
     @property
+    def size(self) -> int:
+        """Bytes of the body."""
+        return len(self.body)
+
+    @property
     def content_type(self) -> str:
         """The media type, without parameters."""
         return self.headers.get("content-type", "").partition(";")[0].strip().lower()

@@ -10,16 +10,19 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 from tests.cache.fakes import busy_writer
+from tests.lib.stand_ins import recorded_calls
 
 from dpip.base.errors import DiskFull
 from dpip.simple.codecs.rendering import render
 from dpip.simple.model import File, Project
 from dpip.simple.page import PageResponse
 from dpip.store.catalog import catalog as catalog_module
+from dpip.store.catalog import page_values
 from dpip.store.catalog.arrivals import FIRST_STORED
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.excerpts import read_excerpts, write_excerpts
 from dpip.store.catalog.file_records import OWN_INDEX, to_records
+from dpip.store.catalog.page_index import PageIndex
 from dpip.store.catalog.page_values import MAX_FILES, StoredContent, encode_value
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.catalog.tombstones import Reason
@@ -224,6 +227,36 @@ def test_a_file_is_found_again_without_decoding_its_page(
     moved = File("a-1.tar.gz", "https://a.invalid/moved", {"sha256": key(1)})
     put(catalog, Project("a", (moved,)))
     assert catalog.file(key(1), "a-1.tar.gz") == found._replace(url=moved.url)
+
+
+@pytest.mark.parametrize("count", [50, 5000])
+def test_a_page_of_an_earlier_process_is_decoded_once_for_all_its_files(
+    catalog: Catalog, count: int
+) -> None:
+    project = page_of("a", *range(1, count + 1))
+    response = PageResponse.of_project(OTHER, project)
+    catalog.put_page(PageRecord("a", 1.0), project, response=response).result(60)
+    with (
+        closing(Catalog(catalog.path)) as restarted,
+        recorded_calls(PageResponse, "decode") as read,
+    ):
+        for number, file in enumerate(list(to_records(project))[-40:]):
+            assert restarted.files_named("a", file.filename, listed=True) == [file]
+            assert restarted.files_with_key(file.key) == [file]
+            if number == 1:
+                # The decoded page leaves the memory, but its index does not.
+                put(restarted, page_of("large", *range(10_000, 10_000 + MAX_FILES)))
+    assert [len(json.loads(page.body)["files"]) for page, _ in read] == [1, 1, count]
+
+
+def test_the_indexes_of_pages_have_a_bound(monkeypatch: pytest.MonkeyPatch) -> None:
+    pages = [page_of(f"p{n}", *range(1000 * n, 1000 * n + 500)) for n in range(10)]
+    size = PageIndex(pages[0].files).size
+    monkeypatch.setattr(page_values, "MAX_INDEX_BYTES", 4 * size)
+    kept = page_values.DecodedPages()
+    for revision, page in enumerate(pages):
+        kept.add_index(page_values.DecodedPage(page, revision))
+    assert [revision for revision in range(10) if kept.index(revision)] == [7, 8, 9]
 
 
 def test_an_excerpt_keeps_the_metadata_of_a_wheel_that_is_not_stored(

@@ -330,21 +330,45 @@ def without_password(written: str) -> str:
     return f"{scheme}{kept}{'@' if kept else ''}{written[found.end() :]}"
 
 
-def may_hold_token(url: str, index_url: str) -> bool:
-    """Return whether the URL of a file repeats what may be a token in the URL of its index.
+class IndexTokens(NamedTuple):
+    """What may be a token in the URL of an index.
 
     That is a part of its path, unless it is a usual name; or a part of its host that is random, or
     comes from a variable.
     """
-    index, text = urlsplit(index_url), unquote(url)
-    host = index.hostname or ""
-    # The index may repeat the token in another host, as in TOKEN.files.example.
-    shown = _shown_host(host, secret_variables(os.environ)).split(".")
-    if any(label not in shown and label in text.lower() for label in host.split(".")):
-        return True
-    # Both are decoded and split alike, because a token may itself have a "=", as base64 does.
-    unusual = set(re.split("[/?&=]", unquote(index.path))) - USUAL_FOLDERS
-    if not unusual.isdisjoint(re.split("[/?&=]", text)):
-        return True
-    # A long one also counts inside another part, as in /dl-TOKEN/. A short one is there by chance.
-    return any(len(part) >= SHORTEST_TOKEN and part in text for part in unusual)
+
+    labels: frozenset[str]
+    segments: frozenset[str]
+
+    @classmethod
+    def of(cls, index_url: str) -> IndexTokens:
+        """Find them. This reads all variables of the process, so do it once for many files."""
+        index = urlsplit(index_url)
+        host = index.hostname or ""
+        shown = _shown_host(host, secret_variables(os.environ)).split(".")
+        segments = frozenset(_parts(unquote(index.path))) - USUAL_FOLDERS
+        return cls(frozenset(host.split(".")).difference(shown), segments)
+
+    def are_in(self, url: str) -> bool:
+        """Return whether the URL of a file repeats any of them."""
+        if not (self.labels or self.segments):
+            return False
+        text = unquote(url)
+        # The index may repeat the token in another host, as in TOKEN.files.example.
+        if any(label in text.lower() for label in self.labels):
+            return True
+        if not self.segments.isdisjoint(_parts(text)):
+            return True
+        # A long one also counts inside another part, as in /dl-TOKEN/. A short one is there by
+        # chance.
+        return any(len(part) >= SHORTEST_TOKEN and part in text for part in self.segments)
+
+
+def _parts(decoded: str) -> list[str]:
+    # An index and a file are split alike, because a token may itself have a "=", as base64 does.
+    return re.split("[/?&=]", decoded)
+
+
+def may_hold_token(url: str, index_url: str) -> bool:
+    """Return whether the URL of a file repeats one of the `IndexTokens` of its index."""
+    return IndexTokens.of(index_url).are_in(url)

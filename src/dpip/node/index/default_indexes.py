@@ -28,8 +28,6 @@ if TYPE_CHECKING:
 
 _PAGE = re.compile(r"(?:.*?/)?simple/([^/]*/?)")
 JSON_API = re.compile(r"(?:.*/)?pypi/(?P<name>[^/]+)(?:/(?P<version>[^/]+))?/json")
-_PACKAGES = re.compile(r"/(packages/[0-9a-f]{2}/[0-9a-f]{2}/[0-9a-f]{60}/[^/]+)$")
-"""Where the public index has its files, and many mirrors, too."""
 SAMPLE = 3
 """Stored pages that are searched for the hosts of files."""
 
@@ -203,8 +201,7 @@ class DefaultIndexes:
 
     def is_at_public_index(self, location: str) -> bool:
         """Return whether a location is on a host of the public index."""
-        urls = (f"https://{self.public.files}", self.public.url) if self.public else ()
-        return any(_is_on_host(location, url) for url in urls)
+        return is_at_index(location, self.public)
 
     async def public_host_names(self) -> frozenset[str]:
         """Return the names of the hosts in the setting `public_hosts`, without their ports."""
@@ -220,20 +217,6 @@ class DefaultIndexes:
     def is_public_url(self, url: str) -> bool:
         """Return whether the setting `public_hosts` covers a URL. Call `load` before."""
         return self.public_hosts.covers(url, self.public)
-
-    def canonical(self, location: str, urls: dict[str, str]) -> dict[str, str]:
-        """Return the URLs of files by name for a page at `location`, as far as its host has them.
-
-        The public index has a file at the same path as most mirrors.
-        """
-        public = self.public
-        if public is None or not location.startswith(f"{urlsplit(public.url).netloc}/"):
-            return urls
-        own = f"https://{public.files}/packages/"
-        if all(url.startswith(own) and "?" not in url for url in urls.values()):
-            return urls
-        paths = ((name, _PACKAGES.search(location_of(url))) for name, url in urls.items())
-        return {name: f"https://{public.files}/{path[1]}" for name, path in paths if path}
 
     async def _of_files(self, pages: PageCache) -> set[str]:
         """Return the origins of some files of upstream."""
@@ -253,6 +236,12 @@ def origins_of_files(catalog: Catalog, names: list[str]) -> set[str]:
     urls = {url for name in names for url in catalog.file_urls(name).values()}
     starts = {"/".join(url.split("/", 3)[:3]) for url in urls}
     return {_origin(root) for url in starts if (root := index_root(url))}
+
+
+def is_at_index(location: str, index: PublicIndex | None) -> bool:
+    """Return whether a location is on the host of an index's pages, or on that of its files."""
+    urls = (f"https://{index.files}", index.url) if index else ()
+    return any(_is_on_host(location, url) for url in urls)
 
 
 def _is_on_host(location: str, url: str) -> bool:

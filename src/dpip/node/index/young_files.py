@@ -20,7 +20,6 @@ from dpip.store.catalog.deletions import deleted_files, is_young
 from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:
-    from dpip.simple.model import File
     from dpip.store.catalog.catalog import Catalog
 
 MAX_REMEMBERED = 5000
@@ -47,15 +46,6 @@ class YoungFiles:
         file, catalog = (index_url, name, filename), self._catalog.for_index(index_url)
         with contextlib.suppress(DpipError):
             if file not in self._upload_times and catalog.revision(name) is not None:
-                for entry in await asyncio.to_thread(_entries_named, catalog, name, filename):
+                for entry in await asyncio.to_thread(catalog.entries_named, name, filename):
                     self._upload_times[file] = entry.upload_time
         return is_young(self._upload_times.get(file), time.time())
-
-
-def _entries_named(catalog: Catalog, name: str, filename: str) -> list[File]:
-    """Return the entries of a stored page with a file name, without decoding all others. Blocks."""
-    if (content := catalog.content(name)) is None:
-        return []
-    response = content.response
-    page = response.with_files_named(filename).decode(name) if response else content.project
-    return [file for file in page.files if file.filename == filename]

@@ -15,17 +15,19 @@ from __future__ import annotations
 
 import contextlib
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import CROSS_SITE
 from dpip.base.http.urls import decoded_location, location_of
+from dpip.base.secrets.url_secrets import IndexTokens
 from dpip.ipc.relay_protocol import FOLLOWED_FILES, FOLLOWED_PROJECT, OWN_SOURCE
 from dpip.node.access.sessions import has_token
 from dpip.node.index.default_indexes import JSON_API
 from dpip.node.index.extended_pages import ExtendedPages
-from dpip.node.relay.errors import NotFollowed, NotForPackages
-from dpip.node.relay.host_links import HostLinks, HostRequest, relative_prefix
+from dpip.node.relay.errors import NoPublicUrls, NotFollowed, NotForPackages
+from dpip.node.relay.host_links import choose_links
+from dpip.node.relay.host_request import HostRequest
 from dpip.node.relay.responses import with_notes
 from dpip.node.relay.verification import require_verified
 from dpip.simple.codecs import render
@@ -60,12 +62,22 @@ if TYPE_CHECKING:
     from dpip.node.index.default_indexes import DefaultIndexes
     from dpip.node.index.index import FallbackFiles, Index
     from dpip.node.interfaces.rules import ReleaseRules
-    from dpip.node.relay.host_links import Links
+    from dpip.node.relay.host_links import LinkFacts, LinkNeeds, Links
     from dpip.simple.codecs import RenderedPage
     from dpip.simple.model import Project
     from dpip.simple.page import Page, RunInThread
-    from dpip.simple.server import PageWorkers, ServeFile
+    from dpip.simple.server import PageWorkers, RenderedPages, ServeFile
     from dpip.store.catalog.file_records import FileRecord
+    from dpip.tools import UserAgent
+
+
+class _LinkedPage(NamedTuple):
+    rendered: RenderedPage
+    facts: LinkFacts
+
+    @property
+    def size(self) -> int:
+        return self.rendered.size
 
 
 class HostPaths:
@@ -84,6 +96,7 @@ class HostPaths:
         rules: ReleaseRules,
         upstream_pages: PageCache,
         workers: PageWorkers,
+        rendered: RenderedPages,
         files: Files,
         access: PackageAccess,
         owner: Owner,
@@ -94,13 +107,13 @@ class HostPaths:
         self._upstream_pages = upstream_pages
         self._catalog = upstream_pages.catalog
         self._workers = workers
+        self._rendered = rendered
         self._files = files
         self._access = access
         self._owner = owner
         self._pages = view.pages
         self.is_reader = view.is_reader
         self.serve_file = serve_file
-        self._links = HostLinks(defaults, self._catalog)
         self.json = JsonResponses(view.pages, self._metadata)
 
     async def answer(
@@ -146,7 +159,9 @@ class HostPaths:
         await self._load_hosts(request, page)
 
         async def urls_of(run: RunInThread) -> list[str]:
-            return (await self._links_of(request, page, run)).urls
+            links = await run(partial(self._links, request, page, self._link_needs(request, page)))
+            self._check_links(request, page.name, links.facts)
+            return links.urls
 
         return with_notes(await self.json.respond(request.http, page, urls_of, version), page)
 
@@ -180,12 +195,15 @@ class HostPaths:
         await self._load_hosts(request, page)
         # The proxy would tell the user of an outage. `with_notes` says what has happened instead.
         is_stale = page.is_stale and not (page.is_newer_than_index and request.context)
-        async with self._workers.turn(http, page) as run:
-            links = await self._links_of(request, page, run)
-            rendered = await run(partial(self._render, request, page, links))
+        needs = self._link_needs(request, page)
+        # Behind a proxy, its command says why releases are withheld.
+        tool = None if request.context else tool_for_placeholders(http, page)
+        make = partial(self._render, request, page, needs, tool)
+        async with self._rendered.use(http, page, (needs, tool), make) as ((rendered, facts), run):
+            self._check_links(request, page.name, facts)
             # A page in a tool's cache would list files that an offline node cannot serve.
             response = await page_response(http, rendered, run, is_stale=is_stale, max_age=0)
-        if links.has_followed_files:
+        if facts.has_followed_files:
             # The proxy warns the user of links below FOLLOWED_FILES.
             response.headers[FOLLOWED_PROJECT] = page.name
         has_uploads = self.has_uploads_for(http, location, page.name)
@@ -273,14 +291,16 @@ class HostPaths:
         with contextlib.suppress(DpipError):
             await self._pages.get(page_request(request.http, name, request.started))
 
-    def _render(self, request: HostRequest, page: Page, links: Links) -> RenderedPage:
-        # Behind a proxy, its command says why releases are withheld.
-        tool = None if request.context else tool_for_placeholders(request.http, page)
-        if tool is None or (public := self._defaults.public) is None:
-            return render(page.content.project, links.urls)
+    def _render(
+        self, request: HostRequest, page: Page, needs: LinkNeeds, tool: UserAgent | None
+    ) -> _LinkedPage:
+        """Render a page, with placeholders for a `tool`. The request only goes into errors."""
+        urls, facts = self._links(request, page, needs)
+        if tool is None or needs.public is None:
+            return _LinkedPage(render(page.content.project, urls), facts)
         # uv accepts only links below the `artifact-base-url` that `dpip setup` has written.
-        folder = f"{relative_prefix(request.http)}{public.files}/packages/"
-        return render_with_placeholders(page, tool, links.urls, folder)
+        folder = f"{needs.prefix}{needs.public.files}/packages/"
+        return _LinkedPage(render_with_placeholders(page, tool, urls, folder), facts)
 
     def _find(self, request: HostRequest, name: str) -> FileRecord | None:
         """Return the record of the node's own index that answers the request for a file.
@@ -343,26 +363,44 @@ class HostPaths:
         return (await self._files.metadata(key, filename)).body
 
     async def _load_hosts(self, request: HostRequest, page: Page) -> None:
-        """Load what `_links_of` must know about the hosts. That may wait, so hold no turn."""
+        """Load what `_link_needs` must know about the hosts. That may wait, so hold no turn."""
         is_private = self.is_reader and self._index.is_private(page.name)
         # Plain uv may be the first to ask: no command has had the hosts described.
         if is_private or (request.agent.uses_proxy_indexes and self._defaults.public is None):
             await self._defaults.load()
 
-    async def _links_of(self, request: HostRequest, page: Page, run: RunInThread) -> Links:
+    def _link_needs(self, request: HostRequest, page: Page) -> LinkNeeds:
+        """Return what the client needs of the links on a page, and what it may see."""
+        name, uploads, tokens = page.name, None, None
+        if self.has_uploads_for(request.http, request.location, name):
+            uploads = frozenset(self._catalog.file_urls(uploads_of(name)).values())
+        if not request.may_see_tokens and (record := self._catalog.page_record(name)):
+            tokens = IndexTokens.of(record.origin or self._defaults.roots[0])
         # Anybody but a reader has got the page of a decoy for a private name.
-        is_private = self.is_reader and self._index.is_private(page.name)
-        of_public = partial(self._links.of_public, is_outage=page.is_outage)
-        choose = self._links.of_private if is_private else of_public
-        links = await run(lambda: choose(request, page.content.project))
-        if self.has_uploads_for(request.http, request.location, page.name):
-            links = await run(
-                lambda: self._links.with_uploads(request, page.content.project, links)
-            )
-        # Links to the chosen index are a lesser harm than a stranger's project of the same name.
-        if links.are_wrong_for_lock and not self._defaults.keeps_tools_from_public_index():
-            self._pass_on(request, page.name)
+        is_private = self.is_reader and self._index.is_private(name)
+        needs = request.link_needs(page, self._defaults)
+        return needs._replace(is_private=is_private, uploads=uploads, tokens=tokens)
+
+    def _links(self, request: HostRequest, page: Page, needs: LinkNeeds) -> Links:
+        """Return the links for a page. Blocks. Raises NotOnThisIndex."""
+        if (links := choose_links(needs, page.content.project)) is None:
+            raise request.private_name_error(page.name, self._defaults)
         return links
+
+    def _check_links(self, request: HostRequest, name: str, facts: LinkFacts) -> None:
+        """Raise NoPublicUrls or NotForPackages if a client would lock links that it must not."""
+        if facts.has_only_mirror_urls and request.agent.needs_files:
+            # uv would refuse them without saying why, and shows only the message. They cannot be
+            # replaced as for installs: uv would write URLs that do not exist into its lock.
+            raise NoPublicUrls(
+                f"dpip cannot give uv the public URLs of {name}, because the node's upstream has"
+                f" other paths; {NoPublicUrls.default_hint}"
+            )
+        may_get_any_source = request.is_own_command or request.agent.keeps_no_lock_file
+        are_wrong_for_lock = facts.has_other_urls and not may_get_any_source
+        # Links to the chosen index are a lesser harm than a stranger's project of the same name.
+        if are_wrong_for_lock and not self._defaults.keeps_tools_from_public_index():
+            self._pass_on(request, name)
 
 
 def _with_only(project: Project, files: FallbackFiles) -> Project:

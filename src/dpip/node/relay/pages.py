@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import time
 from dataclasses import dataclass, replace
-from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import unquote, urljoin, urlsplit
 
@@ -266,9 +265,7 @@ class RelayedPages:
             raise NotForPackages(error.message) from None
         response = _response_of_host(client, page, has_rules=has_rules)
         if response is None:
-            response = await self._pages.workers.run(
-                request.http, page, partial(encoded, request, page)
-            )
+            response = await encoded(self._pages.rendered, request, page)
         answer = relayed_page(request, page, response)
         # The rules of a team or of other servers are due for each command.
         has_shared_rules = self._settings.team or self._settings.database_url

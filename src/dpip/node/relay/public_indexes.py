@@ -18,7 +18,6 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass, replace
-from functools import partial
 from typing import TYPE_CHECKING
 from urllib.parse import quote, unquote, urljoin
 
@@ -32,7 +31,7 @@ from dpip.ipc.relay_protocol import RelayContext
 from dpip.node.access.decoys import decoy_for, renamed_page, renaming_errors
 from dpip.node.relay.files.decision import NOT_RELAYED
 from dpip.node.relay.files.model import RequestKind
-from dpip.node.relay.host_links import relative_prefix
+from dpip.node.relay.host_request import relative_prefix
 from dpip.node.relay.pages import PageAddress, is_anonymous
 from dpip.node.relay.responses import encoded, relayed, with_notes
 from dpip.node.relay.tool_request import ToolRequest
@@ -52,6 +51,8 @@ if TYPE_CHECKING:
     from starlette.requests import Request
 
     from dpip.base.http.connection_settings import ConnectionSettings
+    from dpip.base.http.public_hosts import PublicHosts
+    from dpip.base.pip.indexes import PublicIndex
     from dpip.cache.pages.writes import PageWrites
     from dpip.node.index.default_indexes import DefaultIndexes
     from dpip.node.index.index import Index
@@ -59,7 +60,7 @@ if TYPE_CHECKING:
     from dpip.node.relay.host_paths import HostPaths
     from dpip.node.relay.pages import RelayedPages
     from dpip.node.relay.snapshot_fallback import SnapshotFallback
-    from dpip.simple.server import PageWorkers
+    from dpip.simple.server import RenderedPages
 
 MAX_INDEXES = 1000
 """Indexes whose pages are relayed. Any path on a host may be one, and each takes memory."""
@@ -91,6 +92,28 @@ class AnonymousRequest(ToolRequest):
         del name
 
 
+@dataclass(frozen=True)
+class _RelayLinks:
+    """Which URLs the node fetches for a caller. A page is kept for all callers with equal ones."""
+
+    hosts: PublicHosts
+    public: PublicIndex | None
+    is_reader: bool
+    prefix: str
+
+    def may_fetch(self, url: str) -> bool:
+        """Return whether the caller may have the node fetch a URL, provided that it is listed."""
+        return self.is_reader or not self.hosts.is_on_forge(url)
+
+    def is_relayed(self, url: str) -> bool:
+        """Return whether a URL is listed, and the caller may have the node fetch it."""
+        return self.hosts.covers(url, self.public) and self.may_fetch(url)
+
+    def __call__(self, url: str) -> str:
+        """Return a link to this node for a relayed URL. Clients fetch all others themselves."""
+        return self.prefix + location_of(url) if self.is_relayed(url) else url
+
+
 class PublicIndexes:
     """Answers for the listed hosts."""
 
@@ -101,14 +124,14 @@ class PublicIndexes:
         pages: RelayedPages,
         writes: PageWrites,
         *,
-        workers: PageWorkers,
+        rendered: RenderedPages,
         files: RelayedFiles,
         snapshots: SnapshotFallback,
     ) -> None:
         self._index = index
         self._defaults = defaults
         self._pages = pages
-        self._workers = workers
+        self._rendered = rendered
         self._writes = writes
         self._files = files
         self._snapshots = snapshots
@@ -126,7 +149,7 @@ class PublicIndexes:
         if not sha256 and self._defaults.is_at_public_index(location):
             return await self._file_of_pypi(http, own) if has_digest else None
         request = await self._request(http, sha256)
-        if request is not None and not self._may_fetch(request.url, own):
+        if request is not None and not self._links(request, own).may_fetch(request.url):
             raise CredentialsRequired(
                 "files from forges such as GitHub need a token here",
                 hint="authenticate as `__token__` with a token, or ask that host itself",
@@ -141,10 +164,6 @@ class PublicIndexes:
         if request is None or address is None or address.root in self._defaults.roots:
             return None
         return await self._page(request, address, own)
-
-    def _may_fetch(self, url: str, own: HostPaths) -> bool:
-        """Return whether the caller may have the node fetch a URL, provided that it is listed."""
-        return own.is_reader or not self._defaults.public_hosts.is_on_forge(url)
 
     async def _request(self, http: Request, sha256: str) -> AnonymousRequest | None:
         """Return the request for the host; None unless that is listed. The list has the scheme."""
@@ -166,7 +185,8 @@ class PublicIndexes:
     ) -> Response:
         if request.url != address.url:
             # Each spelling of a name would be a request to the host.
-            return Response(None, 301, {"location": self._link(request, own, address.url)})
+            links = self._links(request, own)
+            return Response(None, 301, {"location": links(address.url)})
         name = address.name
         if self._index.is_private(name) and not own.is_reader:
             address = PageAddress(address.root, decoy_for(name))
@@ -202,20 +222,19 @@ class PublicIndexes:
         if not (page.is_of_deleted_project or is_anonymous(page.content)):
             # In an outage, the cache falls back on any stored page.
             raise UpstreamUnavailable(f"{address.url} cannot be fetched")
-        link = partial(self._link, request, own)
-        response = await self._workers.run(request.http, page, lambda: encoded(request, page, link))
+        response = await encoded(self._rendered, request, page, self._links(request, own))
         return with_notes(relayed(request, response, page.name, is_stale=page.is_stale), page)
 
     def _redirect(self, request: AnonymousRequest, target: str, own: HostPaths) -> Response:
         """Pass on the redirect of a page. Raises UpstreamInvalid if it leads past the rules."""
-        url = urljoin(request.url, target)
+        url, links = urljoin(request.url, target), self._links(request, own)
         # Any rule counts, or the answer would tell a private name from its decoy.
-        if self._pages.has_any_rule and not self._is_relayed(url, own):
+        if self._pages.has_any_rule and not links.is_relayed(url):
             raise UpstreamInvalid(
                 "the rules cannot be applied to this index, which redirects to another host",
                 hint="add that host to the setting public_hosts",
             )
-        return Response(None, 307, {"location": self._link(request, own, url)})
+        return Response(None, 307, {"location": links(url)})
 
     def _check_room(self, root: str) -> None:
         """Raise UpstreamUnavailable if a new index would exceed the limit for their number."""
@@ -226,14 +245,9 @@ class PublicIndexes:
                 f"this node relays {MAX_INDEXES:,} indexes, which is the limit", hint=hint
             )
 
-    def _is_relayed(self, url: str, own: HostPaths) -> bool:
-        return self._defaults.is_public_url(url) and self._may_fetch(url, own)
-
-    def _link(self, request: ToolRequest, own: HostPaths, url: str) -> str:
-        """Return a link to this node for a relayed URL. Clients fetch all others themselves."""
-        if not self._is_relayed(url, own):
-            return url
-        return relative_prefix(request.http) + location_of(url)
+    def _links(self, request: ToolRequest, own: HostPaths) -> _RelayLinks:
+        hosts, public = self._defaults.public_hosts, self._defaults.public
+        return _RelayLinks(hosts, public, own.is_reader, relative_prefix(request.http))
 
     # Files
 

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING
+from functools import partial
+from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import quote
 
 from msgspec import structs
@@ -30,7 +31,8 @@ if TYPE_CHECKING:
 
     from dpip.node.relay.tool_request import ToolRequest
     from dpip.simple.model import File
-    from dpip.simple.page import Page
+    from dpip.simple.page import Page, PageContent
+    from dpip.simple.server import RenderedPages
 
 
 def unchanged_response(request: ToolRequest, page: Page) -> PageResponse | None:
@@ -46,31 +48,54 @@ def unchanged_response(request: ToolRequest, page: Page) -> PageResponse | None:
     return response if response.url == request.url else None
 
 
-def encoded(
-    request: ToolRequest, page: Page, link: Callable[[str], str] | None = None
+class _Encoding(NamedTuple):
+    """All that the bytes of a page depend on, besides its content."""
+
+    url: str
+    name: str
+    accepts_json: bool
+    is_outage: bool
+    link: Callable[[str], str] | None
+
+
+async def encoded(
+    rendered: RenderedPages,
+    request: ToolRequest,
+    page: Page,
+    link: Callable[[str], str] | None = None,
 ) -> PageResponse:
-    """Return a page in the host's format, with the host's links or a `link` for each. Blocks."""
-    project, sent = page.content.project, page.content.response
+    """Return a page in the host's format, with the host's links or a `link` for each.
+
+    The result is kept in `rendered`, so two values of `link` that are equal must return the same.
+    """
+    encoding = _Encoding(request.url, page.name, request.accepts_json, page.is_outage, link)
+    encode = partial(_encode, page.content, encoding)
+    async with rendered.use(request.http, page, encoding, encode) as (response, _):
+        return response
+
+
+def _encode(content: PageContent, encoding: _Encoding) -> PageResponse:
+    project, sent = content.project, content.response
     if sent is not None:
         # What downloads have shown about a file would get into lock files, which must not differ.
-        originals = {file.url: file for file in sent.decode(page.name).files}
-        files = (_as_sent(file, originals.get(file.url, file), page) for file in project.files)
+        originals = {file.url: file for file in sent.decode(encoding.name).files}
+        files = (_as_sent(file, originals.get(file.url, file), encoding) for file in project.files)
         project = replace(project, files=tuple(files))
-    if link is not None:
+    if (link := encoding.link) is not None:
         linked = (structs.replace(file, url=link(file.url)) for file in project.files)
         project = replace(project, files=tuple(linked))
-    if request.accepts_json and (sent is None or sent.is_json):
+    if encoding.accepts_json and (sent is None or sent.is_json):
         form, body = PageFormat.JSON, encode_json_page(project)
     else:
         form, body = PageFormat.TEXT_HTML, encode_html_page(project)
     headers = {"content-type": form.value, "etag": etag_of(body)}
-    return PageResponse(request.url, 200, headers, body)
+    return PageResponse(encoding.url, 200, headers, body)
 
 
-def _as_sent(file: File, sent: File, page: Page) -> File:
+def _as_sent(file: File, sent: File, encoding: _Encoding) -> File:
     """Return a file as its index describes it, with what filters have changed."""
     # During an outage, the node offers the metadata that it has.
-    metadata = file.core_metadata if page.is_outage else sent.core_metadata
+    metadata = file.core_metadata if encoding.is_outage else sent.core_metadata
     return structs.replace(sent, yanked=file.yanked, core_metadata=metadata)
 
 

@@ -130,7 +130,9 @@ def decode_html_page(
     version.
     """
     try:
-        page = HtmlPage(raw.decode(charset))
+        text = raw.decode(charset)
+        text.encode()  # UTF-7 can have lone surrogates, which could not be stored or sent.
+        page = HtmlPage(text)
     except (UnicodeError, LookupError) as error:
         raise UpstreamInvalid(f"the project page is not valid HTML: {error}") from None
     base = absolute(base_url, page.base) if page.base else base_url

@@ -50,6 +50,11 @@ class RenderedPage:
     html_gzip: bytes = b""
     """`html`, compressed with gzip."""
 
+    @property
+    def size(self) -> int:
+        """Bytes of all encodings that it has so far."""
+        return sum(map(len, (self.json, self.json_gzip, self.html, self.html_gzip)))
+
 
 def file_key(file: File) -> str:
     """Return the key of a file in served URLs: its SHA-256, or else one made from its URL."""

@@ -12,7 +12,7 @@ import contextlib
 import re
 import zlib
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 from urllib.parse import parse_qs
 
 from cachetools import LRUCache
@@ -39,7 +39,7 @@ from dpip.simple.server.placeholders import (
 from dpip.simple.server.user_agents import agent_of
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, AsyncIterator, Hashable
+    from collections.abc import AsyncGenerator, AsyncIterator, Callable, Hashable
 
     from starlette.requests import Request
 
@@ -54,6 +54,8 @@ PAGE_MAX_AGE = 10
 """In seconds. Long enough for one install, short enough to see new releases."""
 MAX_RENDERED = 48 * 2**20
 """Bytes of rendered pages in memory."""
+KEY_SIZE = 4096
+"""Bytes that are counted for the key of each. A client chooses parts of it, such as the path."""
 LISTS, LISTS_PER_CLIENT = 8, 2
 """Project lists that are sent at once. Each is a download from upstream, and seconds of work."""
 ENTRIES_AT_ONCE = 50
@@ -67,8 +69,23 @@ _GZIP_WINDOW = 31
 _CONTROL = re.compile(rb"[\x00-\x20\x7f]")
 
 
+class Rendered(Protocol):
+    """A page in the form in which it is sent."""
+
+    @property
+    def size(self) -> int:
+        """Bytes that it takes in memory."""
+        ...
+
+
+R = TypeVar("R", bound=Rendered)
+
+
 class RenderedPages:
-    """Answers with pages that have the node's own links, and keeps those that were sent lately.
+    """Keeps the pages that were sent lately, and answers with those that have the node's own links.
+
+    A page is kept by its version after all filters, so nothing has to be invalidated: whatever
+    changes a page for a client, such as a block or an outage, changes that version.
 
     All handlers of a node share its `workers`.
     """
@@ -76,26 +93,43 @@ class RenderedPages:
     def __init__(self, workers: PageWorkers) -> None:
         self._workers = workers
         self._lists = Turns(LISTS, LISTS_PER_CLIENT)
-        self._pages: LRUCache[Hashable, RenderedPage] = LRUCache(MAX_RENDERED, _size)
+        self._pages: LRUCache[Hashable, Any] = LRUCache(MAX_RENDERED, _size)
+
+    @contextlib.asynccontextmanager
+    async def use(
+        self, request: Request, page: Page, variant: Hashable, make: Callable[[], R]
+    ) -> AsyncIterator[tuple[R, RunInThread]]:
+        """Yield what `make` renders of a page, and a function for further work on that.
+
+        Args:
+            request: The client's request, which may have to wait for a turn.
+            page: A page that has passed all filters.
+            variant: All that the result depends on besides the content of the page. That includes
+                what the client may see: all clients with an equal one get the same result.
+            make: Blocks, and is called only if no result is kept.
+        """
+        key = page.content.version, variant
+        async with contextlib.AsyncExitStack() as stack:
+            # This takes a turn only if there is further work.
+            run: RunInThread = partial(self._workers.run, request, page)
+            if key not in self._pages:
+                run = await stack.enter_async_context(self._workers.turn(request, page))
+            # Another request may have rendered the page while this one waited for its turn.
+            if (rendered := self._pages.get(key)) is None:
+                rendered = self._pages[key] = await run(make)
+            try:
+                yield rendered, run
+            finally:
+                # It is weighed again, because it may have gained an encoding.
+                self._pages[key] = rendered
 
     async def get(self, request: Request, page: Page) -> RenderedPage:
-        """Return a page, which is decoded and rendered only once. Raises UpstreamInvalid.
+        """Return a page with the node's own links. Raises UpstreamInvalid.
 
         `page` has passed all filters. `request` may have to wait for a turn.
         """
-        if (rendered := self._pages.get((page.content.version, None))) is not None:
+        async with self.use(request, page, None, partial(_render, page, None)) as (rendered, _):
             return rendered
-        async with self._workers.turn(request, page) as run:
-            return await self._get_in_turn(page, None, run)
-
-    async def _get_in_turn(
-        self, page: Page, tool: UserAgent | None, run: RunInThread
-    ) -> RenderedPage:
-        # Another request may have rendered the page while this one waited for its turn.
-        key = page.content.version, tool
-        if (rendered := self._pages.get(key)) is None:
-            rendered = self._pages[key] = await run(partial(_render, page, tool))
-        return rendered
 
     async def answer(
         self, pages: PageSource, request: Request, name: str, *, with_placeholders: bool = True
@@ -121,12 +155,7 @@ class RenderedPages:
         wanted = page_request(request, name.removesuffix("/"))
         page = await pages.get(self._workers.with_turns(request, wanted))
         tool = tool_for_placeholders(request, page) if with_placeholders else None
-        if (rendered := self._pages.get((page.content.version, tool))) is not None:
-            # This takes a turn only if the encoding that the client wants is still missing.
-            in_turn = partial(self._workers.run, request, page)
-            return await page_response(request, rendered, in_turn, is_stale=page.is_stale)
-        async with self._workers.turn(request, page) as run:
-            rendered = await self._get_in_turn(page, tool, run)
+        async with self.use(request, page, tool, partial(_render, page, tool)) as (rendered, run):
             return await page_response(request, rendered, run, is_stale=page.is_stale)
 
 
@@ -246,9 +275,8 @@ def freshness_of(request: Request) -> Freshness:
     return Freshness.CONFIRMED if wanted & _REFRESH else Freshness.RECENT
 
 
-def _size(page: RenderedPage) -> int:
-    # With the other encodings, which may be added later.
-    return min(2 * len(page.json), MAX_RENDERED)
+def _size(page: Rendered) -> int:
+    return min(KEY_SIZE + page.size, MAX_RENDERED)
 
 
 async def _compressed(pieces: AsyncGenerator[bytes]) -> AsyncGenerator[bytes]:

@@ -6,8 +6,8 @@ files, of which an install needs one, so there is no row for each. Two tables le
     listings   the start of the key of each listed file, and its page
     files      a full row for each file that was downloaded, or that its page no longer lists
 
-Looking up any other file decodes its page. All three change in one transaction: see
-`page_rows.py`.
+Any other file is found by an index of its page in memory (`page_index.py`). All three tables change
+in one transaction: see `page_rows.py`.
 
 Reads run on the caller's thread (WAL mode); all writes go through one writer thread.
 """
@@ -44,6 +44,7 @@ from dpip.store.catalog.file_records import (
     to_records,
     with_known_facts,
 )
+from dpip.store.catalog.page_index import PageIndex
 from dpip.store.catalog.page_rows import (
     FILE_COLUMNS,
     OF_PAGE,
@@ -81,6 +82,8 @@ if TYPE_CHECKING:
 
 
 _ARCHIVE = ", ".join(ArchiveRecord._fields)
+_SEARCHES_FOR_ONE_FILE = 2
+"""One by its name, and one by its key."""
 
 
 class Catalog:
@@ -183,24 +186,35 @@ class Catalog:
         row = self._one(f"SELECT revision FROM pages {OF_PAGE}", self.index_url, name)
         return int(row[0]) if row else None
 
-    def _decode(
-        self, name: str, narrow: Callable[[PageResponse], PageResponse] | None = None
-    ) -> DecodedPage | None:
-        """Return a page. It may lack the files that `narrow` removes from a page in JSON.
-
-        The pages of one install have more files than are kept in memory. Without `narrow`, each
-        would be decoded once more for the one file that is downloaded.
-        """
+    def _decode(self, name: str) -> DecodedPage | None:
         page = self.index_url, name
         if (decoded := self._decoded.get(page, self.revision(name))) is not None:
             return decoded
         row = self._one(f"SELECT value, revision FROM pages {OF_PAGE}", *page)
-        if row is None:
-            return None
-        value, revision = row
-        if narrow and (part := part_of_project_in(value, name, narrow)):
-            return DecodedPage(self.with_known_facts(part), revision)
-        return self._decode_value(name, value, revision)
+        return None if row is None else self._decode_value(name, *row)
+
+    def _index(
+        self, name: str, search: str, narrow: Callable[[PageResponse], PageResponse]
+    ) -> PageIndex:
+        """Return the index of a page. It may lack the files that `narrow` removes for a search.
+
+        A page gets its index when it is stored. Of one from an earlier process, often only one file
+        is ever wanted, and `narrow` takes a quarter of the time of making the index.
+        """
+        page, revision = (self.index_url, name), self.revision(name)
+        if (decoded := self._decoded.get(page, revision)) is not None:
+            return self._decoded.index(decoded.version) or self._decoded.add_index(decoded)
+        if revision is None:
+            return PageIndex(())
+        if (index := self._decoded.index(revision, search)) is not None:
+            return index
+        if self._decoded.searches(revision) < _SEARCHES_FOR_ONE_FILE:
+            row = self._one(f"SELECT value, revision FROM pages {OF_PAGE}", *page)
+            if row and (part := part_of_project_in(row[0], name, narrow)):
+                found = DecodedPage(self.with_known_facts(part), row[1])
+                return self._decoded.add_index(found, search)
+        decoded = self._decode(name)
+        return self._decoded.add_index(decoded) if decoded else PageIndex(())
 
     def _decode_value(self, name: str, value: bytes, revision: int) -> DecodedPage | None:
         page = self.index_url, name
@@ -249,6 +263,7 @@ class Catalog:
                 is_closed=is_closed,
             )
             self._decoded.put(page, decoded)
+            self._decoded.add_index(decoded)
 
         def on_done(done: Future[None]) -> None:
             unsaved = None
@@ -431,6 +446,11 @@ class Catalog:
         page = self.project(project)
         return {file.filename: file.url for file in page.files} if page else {}
 
+    def entries_named(self, project: str, filename: str) -> list[File]:
+        """Return the files with a name, as a project's page lists them."""
+        index = self._index(project, f"name {filename}", lambda x: x.with_files_named(filename))
+        return index.named(filename)
+
     def files_named(self, project: str, filename: str, *, listed: bool) -> list[FileRecord]:
         """Return the files of a project with this name, those on its page first.
 
@@ -439,10 +459,14 @@ class Catalog:
         rows = self._rows(f"{OF_PROJECT} AND filename=?", self.index_url, project, filename)
         records = [] if listed else [row for row in rows if project in self._listing(row.key)]
         if not records:
-            decoded = self._decode(project, lambda page: page.with_files_named(filename))
-            records = list(to_records(decoded.project, filename, self.index_url)) if decoded else []
+            entries = self.entries_named(project, filename)
+            records = [to_record(project, file, self.index_url) for file in entries]
         keys = {file.key for file in records}
         return records if listed else records + [row for row in rows if row.key not in keys]
+
+    def has_row(self, project: str, filename: str) -> bool:
+        """Return whether a file has a row, by which `entries_named` may have more than its page."""
+        return bool(self._rows(f"{OF_PROJECT} AND filename=?", self.index_url, project, filename))
 
     def lists(self, project: str, key: str) -> bool:
         """Return whether a project's page lists a file with this key, without decoding the page."""
@@ -507,12 +531,8 @@ class Catalog:
         """Return the files on a page whose key begins with `start`."""
         if len(start) < PREFIX_LENGTH:
             return []
-        revision = self.revision(project)
-        files = None if revision is None else self._decoded.cached_matches(revision, start)
-        if files is None:
-            decoded = self._decode(project, lambda page: page.without_other_hashes(start))
-            files = self._decoded.find(decoded, start) if decoded else []
-        return [to_record(project, file, self.index_url) for file in files]
+        index = self._index(project, f"key {start}", lambda x: x.without_other_hashes(start))
+        return [to_record(project, file, self.index_url) for file in index.with_key(start)]
 
     def _source_of(self, name: str) -> str:
         record = self.page_record(name)

@@ -14,26 +14,23 @@ from __future__ import annotations
 
 import threading
 import zlib
-from bisect import bisect_left
+from collections import deque
 from dataclasses import replace
 from functools import cached_property
-from itertools import takewhile
 from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 import zstandard
 from cachetools import LRUCache
 
-from dpip.simple.codecs import file_keys
 from dpip.simple.model import Project
 from dpip.simple.page import PageResponse
 from dpip.simple.repository import UpstreamInvalid
+from dpip.store.catalog.page_index import PageIndex
 from dpip.store.catalog.tombstones import QUARANTINED
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
-
-    from dpip.simple.model import File
+    from collections.abc import Callable
 
     PageId = tuple[str, str]
     """Index and project."""
@@ -42,7 +39,9 @@ MAX_FILES = 10_000
 """Files on the decoded pages in memory; each takes about 1.5 kB."""
 MAX_UNSAVED = 20_000
 """Files on the pages that could not be stored. These cannot be decoded again."""
-MAX_FOUND = 2000
+MAX_INDEX_BYTES = 24 * 2**20
+"""Bytes of the indexes of pages in memory, which is enough for about 150,000 files."""
+MAX_SEARCHED = 500
 BYTES_PER_FILE = 600
 """About what a file takes on a page of PyPI."""
 _decoder = msgspec.msgpack.Decoder(tuple[PageResponse | None, Project | None])
@@ -181,9 +180,10 @@ class DecodedPages:
         self._lock = threading.Lock()
         self._pages: LRUCache[PageId, DecodedPage] = LRUCache(MAX_FILES, _weight)
         self._unsaved: LRUCache[PageId, DecodedPage] = LRUCache(MAX_UNSAVED, _weight)
-        self._cached_matches: LRUCache[tuple[int, str], list[File]] = LRUCache(MAX_FOUND, _count)
-        self._last_sorted: tuple[Sequence[File], list[tuple[str, int]]] = (), []
-        """The files of the page that was searched last, and their keys with their positions."""
+        self._indexes: LRUCache[tuple[int, str | None], PageIndex] = LRUCache(
+            MAX_INDEX_BYTES, _index_size
+        )
+        self._searched: deque[int] = deque(maxlen=MAX_SEARCHED)
 
     def get(self, page: PageId, revision: int | None) -> DecodedPage | None:
         """Return a page in the revision that the database has, or one that it could not take."""
@@ -203,8 +203,6 @@ class DecodedPages:
         with self._lock:
             self._unsaved.pop(page, None)
             if decoded is not None:
-                # It takes the place of the revision in the database.
-                self._cached_matches.clear()
                 self._unsaved[page] = decoded
 
     def forget_unsaved(self, is_trusted: Callable[[str], bool]) -> None:
@@ -212,36 +210,35 @@ class DecodedPages:
         with self._lock:
             for page in [page for page, one in self._unsaved.items() if not is_trusted(one.sender)]:
                 del self._unsaved[page]
-                self._cached_matches.clear()
 
     def unsaved(self, index_url: str) -> list[str]:
         """Return the projects of an index whose pages could not be stored."""
         with self._lock:
             return [name for index, name in self._unsaved if index == index_url]
 
-    def cached_matches(self, revision: int, start: str) -> list[File] | None:
-        """Return an earlier result of `find`, which outlasts the page in memory."""
+    def index(self, revision: int, search: str | None = None) -> PageIndex | None:
+        """Return the index of a whole page, or else that of the files which a search has found."""
         with self._lock:
-            return self._cached_matches.get((revision, start))
+            return self._indexes.get((revision, None)) or self._indexes.get((revision, search))
 
-    def find(self, decoded: DecodedPage, start: str) -> list[File]:
-        """Return the files on a page whose key begins with `start`."""
-        files = decoded.project.files
-        sorted_files, keys = self._last_sorted
-        if sorted_files is not files:
-            # Somebody who asks about each file of a page must not pay for all keys each time.
-            keys = sorted((key, number) for number, key in enumerate(file_keys(files)))
-            self._last_sorted = files, keys
-        following = (keys[at] for at in range(bisect_left(keys, (start,)), len(keys)))
-        found = takewhile(lambda each: each[0].startswith(start), following)
-        matching = [files[number] for number in sorted(number for _, number in found)]
+    def add_index(self, decoded: DecodedPage, search: str | None = None) -> PageIndex:
+        """Make and keep the index of a page, or of the part that a search has found."""
+        index = PageIndex(decoded.project.files)
         with self._lock:
-            self._cached_matches[decoded.version, start] = matching
-        return matching
+            self._indexes[decoded.version, search] = index
+            if search is not None:
+                self._searched.append(decoded.version)
+        return index
+
+    def searches(self, revision: int) -> int:
+        """Return how many parts of a page have got an index lately."""
+        with self._lock:
+            return self._searched.count(revision)
 
 
-def _count(files: list[File]) -> int:
-    return min(MAX_FOUND, 1 + len(files))
+def _index_size(index: PageIndex) -> int:
+    # Even that of an empty page takes some memory.
+    return min(MAX_INDEX_BYTES, 1000 + index.size)
 
 
 def _weight(page: DecodedPage) -> int:

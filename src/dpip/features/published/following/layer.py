@@ -269,7 +269,8 @@ class FollowedLayer(UpstreamLayer, Explainer):
             return page
         yanked = for_exact_version(files)
         why = StepReason("snapshot", "it is from a snapshot, and an extra index has the project")
-        return page.filtered(lambda project: with_added(project, yanked), for_exact_version, why)
+        key = for_exact_version, tuple(file.url for file in yanked)
+        return page.filtered(lambda project: with_added(project, yanked), key, why)
 
     def with_files(self, files: FileFetcher) -> FileFetcher:
         """Return files with those of the followed indexes in front of them."""

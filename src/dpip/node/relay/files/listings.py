@@ -21,10 +21,18 @@ from dpip.node.relay.files.model import Listing
 from dpip.node.relay.pages import PageAddress, is_anonymous
 from dpip.simple.page import Freshness
 from dpip.store.catalog.deletions import deleted_files
-from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS, UNVERIFIED, to_records
+from dpip.store.catalog.file_records import (
+    OWN_INDEX,
+    PUBLIC_URLS,
+    UNVERIFIED,
+    to_record,
+    to_records,
+)
 from dpip.store.catalog.page_values import offered
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from dpip.cache.configured import ConfiguredIndex
     from dpip.cache.pages.writes import PageWrites
     from dpip.node.index.default_indexes import DefaultIndexes
@@ -32,6 +40,7 @@ if TYPE_CHECKING:
     from dpip.node.relay.files.model import FileQuery
     from dpip.node.relay.pages import RelayedPages
     from dpip.node.relay.tool_request import ToolRequest
+    from dpip.simple.model import File
     from dpip.simple.page import Page, PageContent
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
@@ -249,12 +258,12 @@ class PublicListings:
         for root in dict.fromkeys([*named, *self.catalog.indexes(name)]):
             if self.defaults.is_public_url(root + name):
                 content = self.catalog.for_index(root).content(name)
-                if file := await asyncio.to_thread(_public_entry, content, root, request):
+                if file := await asyncio.to_thread(self._public_entry, content, root, request):
                     return file
         for root in named:
             with contextlib.suppress(DpipError):
                 page = await self.pages.look_up(request, PageAddress(root, name))
-                if file := await asyncio.to_thread(_public_entry, page.content, root, request):
+                if file := await asyncio.to_thread(self._public_entry, page.content, root, request):
                     return file
         return None
 
@@ -272,17 +281,24 @@ class PublicListings:
                         return file._replace(sidecar=False)
         return None
 
-
-def _public_entry(
-    content: PageContent | None, root: str, request: ToolRequest
-) -> FileRecord | None:
-    """Return the file of a request as a page lists it for anybody. Blocks."""
-    if content is None or content.response is None or not is_anonymous(content):
-        return None
-    # As it was sent, and without the hashes that the owner's downloads have shown.
-    project = content.response.with_files_named(request.archive_name).decode(request.project)
-    files = to_records(project, request.archive_name, root)
-    return next((file for file in files if request.is_for(file.url)), None)
+    def _public_entry(
+        self, content: PageContent | None, root: str, request: ToolRequest
+    ) -> FileRecord | None:
+        """Return the file of a request as a page lists it for anybody. Blocks."""
+        if content is None or not is_anonymous(content):
+            return None
+        name, filename, catalog = (
+            request.project,
+            request.archive_name,
+            self.catalog.for_index(root),
+        )
+        entries: Sequence[File] = catalog.entries_named(name, filename)
+        if catalog.has_row(name, filename) or catalog.revision(name) != content.version:
+            # The catalog has another page, or adds what the owner's downloads have shown.
+            response = content.response
+            entries = response.with_files_named(filename).decode(name).files if response else ()
+        files = (to_record(name, file, root) for file in entries if file.filename == filename)
+        return next((file for file in files if request.is_for(file.url)), None)
 
 
 def _shared_length(one: str, other: str) -> int:

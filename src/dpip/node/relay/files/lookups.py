@@ -180,8 +180,10 @@ class FileLookups:
             return known  # not even a closed index hears of the name
         is_listed = False
         if query.is_at_default_host and query.kind is RequestKind.LISTED_HOST:
-            urls = await asyncio.to_thread(self.catalog.file_urls, query.project)
-            is_listed = request.is_for(urls.get(query.filename, ""))
+            files = await asyncio.to_thread(
+                self.catalog.entries_named, query.project, query.filename
+            )
+            is_listed = any(request.is_for(file.url) for file in files)
         is_closed = not await self.index.may_ask(query.project, "")
         return replace(known, is_closed=is_closed, is_on_upstreams_page=is_listed)
 
