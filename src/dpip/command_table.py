@@ -39,6 +39,7 @@ if TYPE_CHECKING:
     from dpip.store.checks.scan import Report
     from dpip.store.databases import Databases
     from dpip.store.state.rules_in_force import RulesInForce
+    from dpip.tools.uv_bytecode import CompileRequest
 
 COMMANDS: dict[str, tuple[str, str]] = {
     "run": ("cli.commands.run", "Run uv, pdm or another tool through the node"),
@@ -259,6 +260,15 @@ def run_install(command: Sequence[str], session: NodeSession, *, use_pip: bool) 
     from dpip.features.install.commands import run
 
     return run(command, session, use_pip=use_pip)
+
+
+def run_uv_and_compile(
+    command: Sequence[str], request: CompileRequest, environ: Mapping[str, str]
+) -> int:
+    """Run a call of uv that asks for bytecode, supply that, and return uv's exit code."""
+    from dpip.features.install.bytecode.after_uv import run_uv
+
+    return run_uv(command, request, environ)
 
 
 # `dpip status`

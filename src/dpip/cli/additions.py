@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.checks.scan import Report
     from dpip.store.databases import Databases
+    from dpip.tools.uv_bytecode import CompileRequest
 
 
 class DoctorReport(NamedTuple):
@@ -72,6 +73,9 @@ class CommandTable(ToolAdditions, Protocol):
     def prepare_install(self, command: Sequence[str], environ: Mapping[str, str]) -> None: ...
     def run_install(
         self, command: Sequence[str], session: NodeSession, *, use_pip: bool
+    ) -> int: ...
+    def run_uv_and_compile(
+        self, command: Sequence[str], request: CompileRequest, environ: Mapping[str, str]
     ) -> int: ...
     def status_queries(self) -> list[Callable[[Admin], StatusReport]]: ...
     def status_of_transfers(self) -> list[Callable[[Health, Settings], list[Field]]]: ...

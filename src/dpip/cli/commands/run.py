@@ -5,7 +5,9 @@ from __future__ import annotations
 import os
 import re
 import sys
+from functools import partial
 from itertools import takewhile
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
@@ -15,11 +17,14 @@ from dpip.cli.verbosity import start_debug_log, verbosity_in
 from dpip.client.environments.target_environment import users_path
 from dpip.client.run.tool_run import run_through_node
 from dpip.client.run.without_node import NO_NODE
+from dpip.tools import command_line
+from dpip.tools.uv_bytecode import compile_request
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from dpip.cli.additions import CommandTable
+    from dpip.client.run.node_session import NodeSession
 
 _OPTION = re.compile(f"{NO_NODE}|--verbose|-v+")
 HELP = """\
@@ -55,4 +60,11 @@ def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
         return run(arguments, os.environ)
     fallback = f"{arguments[0]} runs with its own settings"
     with in_own_directories(command_table):
-        return run_through_node(arguments, fallback, command_table)
+        return run_through_node(arguments, fallback, command_table, partial(_launch, command_table))
+
+
+def _launch(command_table: CommandTable, argv: Sequence[str], session: NodeSession) -> int:
+    environ = session.environ_for_tools()
+    if request := compile_request(command_line(argv, Path.cwd(), environ)):
+        return command_table.run_uv_and_compile(argv, request, environ)
+    return run(argv, environ)

@@ -12,7 +12,7 @@ That is possible until the last step (docs/design.md#dpip-or-pip).
     choosing/      the requirements, the files that pip would choose for them, and their download
     running_pip/   pip itself: for the whole command, or to build wheels for the fast path
     preparing/     unpacks each wheel in a staging folder as soon as it has arrived
-    bytecode/      compiles on all cores, after either of them
+    bytecode/      compiles on all cores, after either of them, and after uv under `dpip run`
     placing/       removes old versions, and moves the new ones into the environment
 
 The search for pip's choice of files is in the resolver (`resolver/search/like_pip.py`). The

@@ -1,7 +1,7 @@
 """Compiles the bytecode of installed packages on all cores, and caches it for later installs.
 
-`trees.py` uses it when dpip installs a wheel itself, and `with_pip.py` after pip has installed with
-`--no-compile`. The compiling is done by *workers*, processes of the user's Python (`workers.py`).
+`trees.py` uses it when dpip installs a wheel itself, and `with_pip.py` and `after_uv.py` after
+these tools. The compiling is done by *workers*, processes of the user's Python (`workers.py`).
 
 Compiling is most of the time of `pip install`. A .pyc file depends only on its source and on the
 Python, except for two parts, which are filled in for each environment:
@@ -12,7 +12,8 @@ Python, except for two parts, which are filled in for each environment:
 
 A package takes two steps. `Compiler.bytecode` yields the bytecode of all its sources with the
 placeholder, from the cache or from the workers. `Compiler.for_source` then fills in both parts for
-one file, and the caller writes it. `Compiler.compile` does all that for what pip has installed.
+one file, and the caller writes it. `Compiler.compile` does all that for what pip has installed,
+and `Compiler.update` for uv.
 
 So the files are those that pip writes, with one exception: pip 26.3 cannot load codecs while it
 installs, and skips sources in rare encodings such as Big5.
@@ -27,7 +28,8 @@ import os
 import re
 import shutil
 import struct
-from typing import TYPE_CHECKING
+from pathlib import Path
+from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base import debug_log
 from dpip.client.run.temporary_home import is_temporary
@@ -36,7 +38,6 @@ from dpip.settings import find_home
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping
-    from pathlib import Path
 
     from dpip.features.install.bytecode.workers import Workers
     from dpip.features.install.pip_command.environment import PythonFacts
@@ -47,8 +48,32 @@ BYTES_PER_TASK = 2**17
 """The bytes of source in one batch: enough that compiling takes longer than starting a worker."""
 
 
+class RecordState(NamedTuple):
+    """What is noted about a RECORD file. If it is written anew, its inode or its time changes."""
+
+    root: Path
+    """The installation root that the files of the distribution are below, such as `sys.prefix`."""
+    inode: int
+    mtime_ns: int
+
+
+def record_states(python: PythonFacts) -> dict[Path, RecordState]:
+    """Return the state of each RECORD, or legacy `installed-files.txt`, in a Python's sites."""
+    records = {}
+    # One folder may have several names, as `lib` and `lib64`. The sites are taken in reverse,
+    # so that the first name is the one that remains in the dictionary.
+    sites_by_real_path = {Path(site).resolve(): site for site in reversed(python.sites)}
+    for site in sites_by_real_path.values():
+        for path in (*Path(site).glob(RECORD), *Path(site).glob(LEGACY_RECORD)):
+            with contextlib.suppress(OSError):
+                status = path.stat()
+                root = Path(python.sites[site])
+                records[path] = RecordState(root, status.st_ino, status.st_mtime_ns)
+    return records
+
+
 class InstalledFiles:
-    """The RECORD, or legacy `installed-files.txt`, of a distribution that pip has installed.
+    """The RECORD, or legacy `installed-files.txt`, of a distribution that a tool has installed.
 
     `root` is the installation root, such as `sys.prefix`. Files outside it are not compiled.
     Raises OSError, ValueError and csv.Error.
@@ -74,13 +99,17 @@ class InstalledFiles:
         """Return the full path for a relative name in the list."""
         return os.path.normpath(f"{self.base}/{name}")
 
+    def names(self) -> list[str]:
+        """Return the relative names in the list."""
+        return [row[0] for row in self._rows]
+
     def sources(self) -> dict[str, os.stat_result]:
         """Return the `stat` of each Python file by name, except scripts made from entry points."""
         entry_points = self._record.with_name("entry_points.txt")
         text = entry_points.read_text("utf-8", "replace") if entry_points.is_file() else ""
         scripts = set(re.findall(r"(?m)^(\S+\.py) *=", text))
         sources = {}
-        for name in (row[0] for row in self._rows if row[0].endswith(".py")):
+        for name in (name for name in self.names() if name.endswith(".py")):
             # Scripts are outside site-packages, with names such as "../../../bin/tool.py".
             is_generated = name.startswith("../../") and name.rpartition("/")[2] in scripts
             path = self.path(name)
@@ -148,6 +177,34 @@ class Compiler:
         finally:
             files.save()
 
+    def update(self, base: str, sources: Mapping[str, os.stat_result]) -> None:
+        """Write the bytecode that a distribution lacks, as `compileall` does. Raises OSError.
+
+        `sources` has the `stat` of each source, by its name relative to the folder `base`.
+        """
+        targets = {name: f"{base}/{bytecode_path(name, self._facts.suffix)}" for name in sources}
+        outdated = {name for name in sources if not self._is_current(targets[name], sources[name])}
+        if not outdated:
+            return
+        paths = {name: os.path.normpath(f"{base}/{name}") for name in sources}
+        key, folders = digest_of(paths, ()), set()
+        for name, code in self.bytecode(key, paths, ()):
+            if name in outdated:
+                if (folder := targets[name].rpartition("/")[0]) not in folders:
+                    os.makedirs(folder, exist_ok=True)
+                    folders.add(folder)
+                _write_or_remove(
+                    targets[name], self.for_source(code, key, paths[name], sources[name])
+                )
+
+    def _is_current(self, path: str, source: os.stat_result) -> bool:
+        """Return whether a .pyc file has the time and the size of its source."""
+        try:
+            with open(path, "rb", 0) as file:
+                return self.uses_timestamps and file.read(16)[4:] == _timestamp_fields(source)
+        except OSError:
+            return False
+
     def bytecode(
         self,
         key: str,
@@ -193,10 +250,12 @@ class Compiler:
         code = _with_path(code, placeholder, path)
         if not self.uses_timestamps:
             return code
-        # The header has four fields of four bytes: the magic number, which is kept, the flags
-        # (0 means "checked by time"), the time and the size.
-        mtime, size = int(source.st_mtime) & 0xFFFFFFFF, source.st_size & 0xFFFFFFFF
-        return code[:4] + struct.pack("<III", 0, mtime, size) + code[16:]
+        return code[:4] + _timestamp_fields(source) + code[16:]
+
+
+def _timestamp_fields(source: os.stat_result) -> bytes:
+    """Return the header after its magic number: flags (0 is "checked by time"), time and size."""
+    return struct.pack("<III", 0, int(source.st_mtime) & 0xFFFFFFFF, source.st_size & 0xFFFFFFFF)
 
 
 def bytecode_path(source: str, suffix: str) -> str:

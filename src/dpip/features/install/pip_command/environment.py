@@ -114,6 +114,8 @@ class PythonFacts(msgspec.Struct, frozen=True):
     """Set even if pip's internal modules could not be used. Empty if pip is missing."""
     platform: str = ""
     """Such as "win-amd64". It chooses the launcher of a script on Windows."""
+    libraries: tuple[str, ...] = ()
+    """Those of the `sites` that packages are installed into: "purelib" and "platlib"."""
 
 
 class PipCommand:
@@ -186,16 +188,9 @@ class PythonProbe:
         }
         # The docstring of `probe.py` explains this argument.
         question = json.dumps({"pip": command.pip_folder, "tags": json.dumps(tag_arguments)})
-        code = Path(__file__).with_name("probe.py").read_text("utf-8") + "\nmain()"
         self._key = command.python, question, frozenset(command.environ.items())
         kept = self._kept.pop(self._key, None)
-        self._process = kept or subprocess.Popen(
-            with_safe_path(command.python, "-c", code, question),
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.DEVNULL,
-            env=command.environ,
-        )
+        self._process = kept or _start_probe(command.python, command.environ, question)
 
     def keep_for_later(self) -> None:
         """Leave the process to the next probe that would start the very same one."""
@@ -203,14 +198,42 @@ class PythonProbe:
 
     def answer(self) -> PythonFacts:
         """Wait for the probe and return its report. Raises FallbackToPip if it has failed."""
-        output, _ = self._process.communicate()
-        # A .pth file may have printed something before the report.
-        last_line = output.rpartition(b"\n")[2]
-        try:
-            # Unlike msgspec, `json` reads paths that are not valid Unicode.
-            return msgspec.convert(json.loads(last_line), PythonFacts)
-        except ValueError:
-            raise FallbackToPip("dpip cannot examine this Python") from None
+        if (facts := _answer_of(self._process)) is None:
+            raise FallbackToPip("dpip cannot examine this Python")
+        return facts
+
+
+def examine_python(python: Path, environ: Mapping[str, str]) -> PythonFacts | None:
+    """Return the facts about a Python, without those of its pip; None if it fails."""
+    try:
+        # What a .pth file imports must not get bytecode from this start.
+        return _answer_of(_start_probe(str(python), {**environ, "PYTHONDONTWRITEBYTECODE": "1"}))
+    except OSError:
+        return None
+
+
+def _start_probe(
+    python: str, environ: Mapping[str, str], *question: str
+) -> subprocess.Popen[bytes]:
+    code = Path(__file__).with_name("probe.py").read_text("utf-8") + "\nmain()"
+    return subprocess.Popen(
+        with_safe_path(python, "-c", code, *question),
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.DEVNULL,
+        env=environ,
+    )
+
+
+def _answer_of(probe: subprocess.Popen[bytes]) -> PythonFacts | None:
+    output, _ = probe.communicate()
+    # A .pth file may have printed something before the report.
+    last_line = output.rpartition(b"\n")[2]
+    try:
+        # Unlike msgspec, `json` reads paths that are not valid Unicode.
+        return msgspec.convert(json.loads(last_line), PythonFacts)
+    except ValueError:
+        return None
 
 
 def python_version(options: PipOptions) -> tuple[int, ...]:

@@ -3,7 +3,7 @@
 The user's Python runs this text with `-c`, so it imports nothing of dpip and suits any version. Its
 argument is a JSON object. "pip" is the folder to import pip from, or empty for the environment's
 own pip. "tags" has the arguments for pip's `get_supported`, from options such as `--platform`.
-`environment.py` appends the call of `main`.
+Without an argument, pip is left alone. `environment.py` appends the call of `main`.
 
 Tags, markers and the paths of configuration files come from pip's own modules, because dpip has to
 match this very pip. These modules are no stable interface. If one has changed, `pip` is null in the
@@ -122,12 +122,8 @@ def get_compiler_facts() -> "dict[str, str] | None":
 def main() -> None:
     """Print the answer as the last line: a .pth file may have printed something before."""
     sys.dont_write_bytecode = True
-    site_folders = [
-        sysconfig.get_path("purelib"),
-        sysconfig.get_path("platlib"),
-        *site.getsitepackages(),
-    ]
-    sites = dict.fromkeys(site_folders, sys.prefix)
+    libraries = [sysconfig.get_path("purelib"), sysconfig.get_path("platlib")]
+    sites = dict.fromkeys([*libraries, *site.getsitepackages()], sys.prefix)
     sites[site.getusersitepackages()] = site.getuserbase()
     answer: dict[str, object] = {
         "executable": sys.executable,
@@ -135,6 +131,7 @@ def main() -> None:
         "prefix": sys.prefix,
         "path": sys.path,
         "sites": sites,
+        "libraries": libraries,
         "is_virtual": sys.prefix != sys.base_prefix,
         "is_managed": os.path.isfile(
             os.path.join(sysconfig.get_path("stdlib"), "EXTERNALLY-MANAGED")
@@ -143,7 +140,7 @@ def main() -> None:
         "platform": sysconfig.get_platform(),
     }
     try:
-        answer["pip"] = get_pip_facts(json.loads(sys.argv[1]))
+        answer["pip"] = get_pip_facts(json.loads(sys.argv[1])) if sys.argv[1:] else None
     except Exception:  # noqa: BLE001 - pip's modules may fail in any way
         answer["pip"] = None
     answer["pip_version"] = getattr(sys.modules.get("pip"), "__version__", "")

@@ -11,19 +11,18 @@ if dpip does not understand its arguments.
 
 from __future__ import annotations
 
-import contextlib
 import csv
 import json
 import sys
 import tempfile
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING
 
 import dpip
 from dpip.base.system.children import Children
 from dpip.base.system.safe_path import with_safe_path
 from dpip.client.environments.target_environment import pip_process
-from dpip.features.install.bytecode.bytecode import LEGACY_RECORD, RECORD, Compiler, InstalledFiles
+from dpip.features.install.bytecode.bytecode import Compiler, InstalledFiles, record_states
 from dpip.features.install.bytecode.workers import Workers
 from dpip.features.install.pip_command.option_names import ELSEWHERE, Option
 from dpip.tools.pip import REFRESH_ALL
@@ -31,6 +30,7 @@ from dpip.tools.pip import REFRESH_ALL
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
+    from dpip.features.install.bytecode.bytecode import RecordState
     from dpip.features.install.pip_command.environment import (
         ExaminedCommand,
         PipCommand,
@@ -39,15 +39,6 @@ if TYPE_CHECKING:
     from dpip.features.install.pip_command.options import PipOptions
 
 _JUDGE = "dpip.features.guard.copies.local_archives"
-
-
-class _RecordState(NamedTuple):
-    """What is noted about a RECORD file. If pip writes it anew, its inode or its time changes."""
-
-    root: Path
-    """The installation root that the files of the distribution are below, such as `sys.prefix`."""
-    inode: int
-    mtime_ns: int
 
 
 class KeptBuilds:
@@ -169,7 +160,7 @@ def run_pip(
             workers.start_all()
         except OSError:
             return run_with()
-        before = _record_states(python)
+        before = record_states(python)
         code = run_with("--no-compile")
         # After a signal, the user wants this command to stop. pip's code does not show that: it is
         # 1 after Ctrl-C. Any other pip that has failed would have compiled what it has installed.
@@ -182,10 +173,10 @@ def _compile_new(
     workers: Workers,
     python: PythonFacts,
     environ: Mapping[str, str],
-    before: Mapping[Path, _RecordState],
+    before: Mapping[Path, RecordState],
 ) -> None:
     """Compile the distributions whose RECORD is new, or has changed."""
-    after = _record_states(python)
+    after = record_states(python)
     new_records = [path for path, state in after.items() if before.get(path) != state]
     if not new_records:
         return
@@ -206,18 +197,3 @@ def _compiles_into_environment(options: PipOptions) -> bool:
     )
     wants_bytecode = options.command == "install" and options.wants_bytecode
     return wants_bytecode and not is_elsewhere and not has_invalid_setting
-
-
-def _record_states(python: PythonFacts) -> dict[Path, _RecordState]:
-    """Return the state of each RECORD, or legacy `installed-files.txt`, in a Python's sites."""
-    records = {}
-    # One folder may have several names, as `lib` and `lib64`. The sites are taken in reverse,
-    # so that the first name is the one that remains in the dictionary.
-    sites_by_real_path = {Path(site).resolve(): site for site in reversed(python.sites)}
-    for site in sites_by_real_path.values():
-        for path in (*Path(site).glob(RECORD), *Path(site).glob(LEGACY_RECORD)):
-            with contextlib.suppress(OSError):
-                status = path.stat()
-                root = Path(python.sites[site])
-                records[path] = _RecordState(root, status.st_ino, status.st_mtime_ns)
-    return records
