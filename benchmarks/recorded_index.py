@@ -35,10 +35,12 @@ from msgspec.structs import replace
 from dpip.base.pip.indexes import pip_indexes, public_index_url
 from dpip.resolver.metadata.local_archives import wheel_metadata
 from dpip.settings import load
+from dpip.simple.archive_metadata import parse_fields
 from dpip.simple.client import IndexClient
 from dpip.simple.codecs.json_codec import decode_json_page, encode_json_page
 from dpip.simple.codecs.rendering import compress
 from dpip.simple.repository import ProjectNotFound
+from dpip.simple.server.legacy_json import legacy
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -79,6 +81,7 @@ class RecordedIndex:
         self._connections: weakref.WeakSet[object] = weakref.WeakSet()
         self._recording: defaultdict[Path, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._pages: dict[str, bytes] = {}
+        self._releases: dict[tuple[str, str], object] = {}
         self._origins: dict[str, str] = {}
 
     async def page(self, request: web.Request) -> web.Response:
@@ -88,6 +91,29 @@ class RecordedIndex:
         is_pypi = self._kind == "pypi"
         if is_pypi and request.headers.get("If-None-Match") == ETAG:
             return web.Response(status=304)
+        body = await self._page(name)
+        await self._transmit(len(body))
+        headers = self._page_headers | ({"ETag": ETAG} if is_pypi else {})
+        return web.Response(body=body, headers=headers)
+
+    async def release(self, request: web.Request) -> web.Response:
+        """Answer in PyPI's JSON API, from which poetry takes the dependencies of a release."""
+        name, version = request.match_info["name"], request.match_info["version"]
+        await self._delay(request)
+        if (name, version) not in self._releases:
+            await self._page(name)
+            releases = legacy(decode_json_page(await self._recorded_page(name)), "")["releases"]
+            files = releases[version]
+            wheel = next((x["filename"] for x in files if x["filename"].endswith(".whl")), None)
+            fields = parse_fields(_metadata_of(await self._recorded_file(wheel))) if wheel else {}
+            info = {"name": name, "version": version, "summary": "", "yanked": files[0]["yanked"]}
+            info |= {"yanked_reason": None, "requires_python": files[0]["requires_python"]}
+            info["requires_dist"] = fields.get("requires_dist", [] if wheel else None)
+            self._releases[name, version] = {"info": info, "urls": files, "vulnerabilities": []}
+        return web.json_response(self._releases[name, version])
+
+    async def _page(self, name: str) -> bytes:
+        is_pypi = self._kind == "pypi"
         if name not in self._pages:
             project = decode_json_page(await self._recorded_page(name))
             self._origins |= {file.filename: file.url for file in project.files}
@@ -102,19 +128,21 @@ class RecordedIndex:
             self._pages[name] = compress(
                 encode_json_page(dataclasses.replace(project, files=files))
             )
-        await self._transmit(len(self._pages[name]))
-        headers = self._page_headers | ({"ETag": ETAG} if is_pypi else {})
-        return web.Response(body=self._pages[name], headers=headers)
+        return self._pages[name]
+
+    async def _recorded_file(self, name: str) -> Path:
+        path = self._folder / name
+        async with self._recording[path]:
+            if not path.exists():
+                _save(path, await self._upstream.read(self._origins[name], 2**31))
+        return path
 
     async def file(self, request: web.Request) -> web.StreamResponse:
         name = request.match_info["name"].removesuffix(".metadata")
         await self._delay(request)
         if name not in self._origins:
             raise web.HTTPNotFound
-        path = self._folder / name
-        async with self._recording[path]:
-            if not path.exists():
-                _save(path, await self._upstream.read(self._origins[name], 2**31))
+        path = await self._recorded_file(name)
         if request.path.endswith(".metadata"):
             return web.Response(body=_metadata_of(path), headers=FILE_HEADERS)
         size = path.stat().st_size
@@ -207,6 +235,7 @@ async def serve(folder: str, certificate: str, rtt_ms: str, mbit: str, *more: st
     )
     application = web.Application()
     application.router.add_get("/simple/{name:[a-z0-9-]+}/", index.page)
+    application.router.add_get("/pypi/{name:[a-z0-9-]+}/{version}/json", index.release)
     application.router.add_get("/files/{name}", index.file)
     application.router.add_get("/packages/{folders:.+}/{name}", index.file)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

@@ -87,6 +87,6 @@ def result_in(folder: Path) -> frozenset[str]:
     found.update(path.name for path in folder.glob("downloads/*"))
     (site,) = folder.glob(".venv/lib/*/site-packages")
     found.update(path.name for path in site.glob("*.dist-info"))
-    # A start of the environment's Python compiles the modules that its .pth files import.
-    found.update(str(path.relative_to(site)) for path in site.glob("*/**/__pycache__/*.pyc"))
+    # Any start of the environment's Python compiles what .pth files import, as `_distutils_hack`.
+    found.update(str(path.relative_to(site)) for path in site.glob("[!_]*/**/__pycache__/*.pyc"))
     return frozenset(found)

@@ -104,6 +104,22 @@ def test_head_and_ranges_download_nothing(running: LocalNode, index: FixtureInde
     assert ask(running, "GET", path, headers | {"Range": "bytes=5-9"})[0].status == 403
 
 
+@pytest.mark.parametrize("has_hashes", [True, False])
+def test_a_range_of_a_wheel_with_a_hash_is_read_from_its_host_once(
+    running: LocalNode, index: FixtureIndex, has_hashes: bool
+) -> None:
+    index.switches.hashes = has_hashes
+    index.add("lamp", LAMP)
+    path, headers = ways_to(LAMP, running, index)[0]
+    counts = []
+    for _ in range(2):
+        index.requests.clear()
+        assert ask(running, "HEAD", path, headers)[0].headers["Accept-Ranges"] == "bytes"
+        assert ask(running, "GET", path, headers | {"Range": "bytes=5-9"})[1] == LAMP.content[5:10]
+        counts.append(index.count("/packages/"))
+    assert counts == [2, 0 if has_hashes else 2]
+
+
 def test_the_rest_of_a_file_is_verified(running: LocalNode, index: FixtureIndex) -> None:
     """`curl -C -` may have the beginning from anywhere, and sends no If-Range."""
     index.add("lamp", LAMP)

@@ -34,6 +34,7 @@ from dpip.cache.files.archive_metadata import (
 from dpip.cache.files.downloads import Waiter
 from dpip.cache.files.fetchers import is_plain_http
 from dpip.cache.files.metadata_files import MetadataFiles, store_unavailable, wait_for_write
+from dpip.cache.files.recent_ranges import RecentRanges
 from dpip.simple.repository import (
     ArrivingFile,
     FileNotFound,
@@ -55,7 +56,7 @@ if TYPE_CHECKING:
     from dpip.cache.files.partial_download import PartialDownload
     from dpip.cache.protocols import FetcherOf, FileFetcher
     from dpip.ipfs.disk import Archives
-    from dpip.simple.client import FileStream
+    from dpip.simple.client import FileStream, Range
     from dpip.simple.repository import WheelMetadata
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
@@ -131,6 +132,7 @@ class Files:
         """What the catalog says, by SHA-256."""
         self._unstored_sizes: LRUCache[str, int] = LRUCache(MAX_UNSTORED)
         """By URL."""
+        self._ranges = RecentRanges()
 
     def for_index(self, catalog: Catalog) -> Files:
         """Return the stored files of another index. Downloads need credentials: see `for_file`."""
@@ -280,7 +282,7 @@ class Files:
         On an index without metadata files, uv and poetry read the metadata of each candidate with
         HEAD and a few ranges. Most candidates are rejected, so downloading them would be a waste.
 
-        With `must_ask`, which is for HEAD, the host is asked even if the size is known: the answer
+        With `must_ask`, which is for HEAD, a range is read even if the size is known: the answer
         tells the tool whether it can request ranges. None means that the caller should use `open`.
         """
         record = self.find_record(key, filename)
@@ -298,7 +300,7 @@ class Files:
         if size is None:
             try:
                 # Not HEAD, for which signed links are not valid.
-                size = (await host.read_range(record.url, 0, 1)).size
+                size = (await self._read_range(record, 0, 1)).size
             except UpstreamInvalid:
                 # The host sends no ranges. HEAD still gets the size, but no offer of ranges.
                 if not must_ask:
@@ -312,11 +314,17 @@ class Files:
         self._unstored_sizes[record.url] = size
         return UnstoredFile(size, partial(self._read_part, record, size))
 
+    async def _read_range(self, record: FileRecord, start: int, length: int) -> Range:
+        host = self.fetcher_of(record.project)
+        if not self._options.uses_store:
+            return await host.read_range(record.url, start, length)
+        return await self._ranges.read(host, record, start, length)
+
     async def _read_part(self, record: FileRecord, size: int, offset: int, count: int) -> bytes:
         """Return a range from the host. Raises UpstreamInvalid if it sends anything else."""
 
         async def read(start: int, length: int) -> bytes:
-            sent = await self.fetcher_of(record.project).read_range(record.url, start, length)
+            sent = await self._read_range(record, start, length)
             if (sent.offset, len(sent.data), sent.size) != (start, min(length, size - start), size):
                 # The file may have been replaced by one of another size.
                 self._unstored_sizes.pop(record.url, None)
