@@ -349,10 +349,13 @@ class IndexTokens(NamedTuple):
         segments = frozenset(_parts(unquote(index.path))) - USUAL_FOLDERS
         return cls(frozenset(host.split(".")).difference(shown), segments)
 
+    @property
+    def is_empty(self) -> bool:
+        """Whether there are none, as for PyPI."""
+        return not (self.labels or self.segments)
+
     def are_in(self, url: str) -> bool:
         """Return whether the URL of a file repeats any of them."""
-        if not (self.labels or self.segments):
-            return False
         text = unquote(url)
         # The index may repeat the token in another host, as in TOKEN.files.example.
         if any(label in text.lower() for label in self.labels):

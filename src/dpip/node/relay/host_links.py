@@ -146,7 +146,8 @@ def _public_links(needs: LinkNeeds, project: Project) -> Links:
     followed: set[str] = set()
     has_only_mirror_urls = False
     if not needs.has_proxy:
-        urls = {file.filename: _plain_tool_url(needs, file) for file in project.files}
+        others = (file for file in project.files if file.filename not in canonical)
+        urls = {file.filename: _plain_tool_url(needs, file) for file in others}
         if not (canonical or (needs.is_plain_uv_install and needs.public)):
             has_only_mirror_urls = any(url.startswith("http") for url in of_upstream.values())
     elif needs.may_write_lock:
@@ -157,9 +158,8 @@ def _public_links(needs: LinkNeeds, project: Project) -> Links:
         }
     facts = LinkFacts(
         # A tool takes a yanked file only for an exact version, and then prints the reason.
-        has_followed_files=any(
-            file.filename in followed and file.yanked is None for file in project.files
-        ),
+        has_followed_files=bool(followed)
+        and any(file.filename in followed and file.yanked is None for file in project.files),
         has_other_urls=bool(urls.keys() - canonical.keys() - followed),
         has_only_mirror_urls=has_only_mirror_urls,
     )
@@ -209,7 +209,7 @@ def _listed_index_links(needs: LinkNeeds, project: Project) -> Links:
 
 def _without_tokens(needs: LinkNeeds, urls: dict[str, str]) -> dict[str, str]:
     """Return the URLs of files that the client may see."""
-    if (tokens := needs.tokens) is None:
+    if (tokens := needs.tokens) is None or tokens.is_empty:
         return urls
     return {
         filename: url
@@ -225,18 +225,16 @@ def _links(
 
     A file without a URL on the web gets a link to the node, unless it is `followed`.
     """
-    keeps_urls = needs.has_proxy or needs.is_for_pip_lock
+    keeps_urls, prefix = needs.has_proxy or needs.is_for_pip_lock, needs.prefix
     links = []
-    for file, served in zip(project.files, served_urls(project.files), strict=True):
+    for file in project.files:
         url = urls.get(file.filename, "")
         if file.filename in followed:
-            links.append(needs.followed + served.removeprefix("../../files/"))
+            links.append(needs.followed + served_urls([file])[0].removeprefix("../../files/"))
         elif not url.startswith("http"):
-            links.append(needs.node + served.removeprefix("../.."))
-        elif keeps_urls:
-            links.append(url)
+            links.append(needs.node + served_urls([file])[0].removeprefix("../.."))
         else:
-            links.append(needs.prefix + location_of(url))
+            links.append(url if keeps_urls else prefix + location_of(url))
     return links
 
 
