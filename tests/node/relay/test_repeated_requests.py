@@ -176,6 +176,17 @@ def test_no_page_is_decoded_for_a_file_or_its_metadata(
     assert not work
 
 
+@pytest.mark.parametrize("name", ["p50", "p5000"])
+def test_poetry_gets_the_links_of_one_release_only(large_site: Site, name: str) -> None:
+    path = f"/upstream/{location_of(large_site.index.origin)}/pypi/{name}/1.40/json"
+    first = large_site.node.ask(path, User_Agent="poetry/2.5.3")
+    assert [row["filename"] for row in first.json()["urls"]] == [f"{name}-1.40-py3-none-any.whl"]
+    with counted_work() as work, recorded_calls(host_paths, "choose_links") as chosen:
+        assert large_site.node.ask(path, User_Agent="poetry/2.5.3").body == first.body
+    assert work == {"_links": 1}
+    assert [len(project.files) for _, project in chosen] == [1]
+
+
 def test_rendered_pages_have_a_bound(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(page_responses, "MAX_RENDERED", 3 * page_responses.KEY_SIZE)
     archives = [wheel(name, "1.0") for name in "abc"]

@@ -158,8 +158,9 @@ class HostPaths:
         page = await self.json.read(request.http, name, version)
         await self._load_hosts(request, page)
 
-        async def urls_of(run: RunInThread) -> list[str]:
-            links = await run(partial(self._links, request, page, self._link_needs(request, page)))
+        async def urls_of(project: Project, run: RunInThread) -> list[str]:
+            needs = self._link_needs(request, page)
+            links = await run(partial(self._links, request, project, needs))
             self._check_links(request, page.name, links.facts)
             return links.urls
 
@@ -295,7 +296,7 @@ class HostPaths:
         self, request: HostRequest, page: Page, needs: LinkNeeds, tool: UserAgent | None
     ) -> _LinkedPage:
         """Render a page, with placeholders for a `tool`. The request only goes into errors."""
-        urls, facts = self._links(request, page, needs)
+        urls, facts = self._links(request, page.content.project, needs)
         if tool is None or needs.public is None:
             return _LinkedPage(render(page.content.project, urls), facts)
         # uv accepts only links below the `artifact-base-url` that `dpip setup` has written.
@@ -381,10 +382,10 @@ class HostPaths:
         needs = request.link_needs(page, self._defaults)
         return needs._replace(is_private=is_private, uploads=uploads, tokens=tokens)
 
-    def _links(self, request: HostRequest, page: Page, needs: LinkNeeds) -> Links:
+    def _links(self, request: HostRequest, project: Project, needs: LinkNeeds) -> Links:
         """Return the links for a page. Blocks. Raises NotOnThisIndex."""
-        if (links := choose_links(needs, page.content.project)) is None:
-            raise request.private_name_error(page.name, self._defaults)
+        if (links := choose_links(needs, project)) is None:
+            raise request.private_name_error(project.name, self._defaults)
         return links
 
     def _check_links(self, request: HostRequest, name: str, facts: LinkFacts) -> None:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 import msgspec
+from cachetools import LRUCache
 from packaging.version import Version
 from starlette.responses import Response
 
@@ -33,7 +34,7 @@ from dpip.simple.repository import FileNotFound, ProjectNotFound, UpstreamInvali
 from dpip.simple.server.user_agents import agent_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Hashable, Iterable, Mapping, Sequence
 
     from starlette.requests import Request
 
@@ -45,6 +46,8 @@ ReadMetadata = Callable[[str, str], Awaitable[bytes]]
 
 ANSWERS, ANSWERS_PER_CLIENT = 8, 4
 """Answers that are made at once. Each holds a page and a metadata file in memory."""
+MAX_KEPT_FILES = 5000
+"""Files of the releases that were described last, and are kept apart from their pages."""
 MAX_SDIST_FOR_LINKS = 1_000_000
 """Bytes of the largest source distribution that is downloaded only for its project's URLs."""
 UNKNOWN_TIME = "1970-01-01T00:00:00Z"
@@ -75,6 +78,7 @@ class JsonResponses:
         # An answer is made anew each time, which takes a tenth of a second for a large project.
         # That must not occupy the event loop, or the threads that project pages and files need.
         self._workers = SharedThreads("json-api", ANSWERS, ANSWERS_PER_CLIENT, threads=1)
+        self._releases: LRUCache[Hashable, Project] = LRUCache(MAX_KEPT_FILES, _weight)
 
     async def answer(self, request: Request, name: str, version: str = "") -> Response:
         """Describe a project with its links, or one version. Raises as `PageSource.get` does.
@@ -90,13 +94,20 @@ class JsonResponses:
         # Reading metadata may start a download, which a page of another web site must not do.
         wants_links = not (version or is_mirror or request.get(CROSS_SITE))
         async with self._workers.turn(request):
-            files = (await self._decode(page)).files
-            links = await self._project_links(files) if wants_links else {}
-            urls = await self._workers.run(served_urls, files)
+            project = await self._decode(page, version)
+            links = await self._project_links(project.files) if wants_links else {}
+            urls = await self._workers.run(served_urls, project.files)
             return await self._describe(request, page, urls, version, links)
 
-    async def _decode(self, page: Page) -> Project:
-        return await self._workers.run(lambda: page.content.project)
+    async def _decode(self, page: Page, version: str) -> Project:
+        """Return the project on a page; for a version, with only the files of that."""
+        if not version:
+            return await self._workers.run(lambda: page.content.project)
+        key = page.content.version, version
+        if (release := self._releases.get(key)) is None:
+            release = await self._workers.run(lambda: _only(page.content.project, version))
+            self._releases[key] = release
+        return release
 
     async def _project_links(self, files: Sequence[File]) -> dict[str, Any]:
         """Return the URLs in the newest release's metadata, where Renovate finds release notes."""
@@ -136,7 +147,7 @@ class JsonResponses:
         self,
         request: Request,
         page: Page,
-        urls_of: Callable[[RunInThread], Awaitable[Sequence[str]]],
+        urls_of: Callable[[Project, RunInThread], Awaitable[Sequence[str]]],
         version: str,
     ) -> Response:
         """Describe a page with a URL for each of its files, or one version on it.
@@ -144,11 +155,12 @@ class JsonResponses:
         Args:
             request: The client's HTTP request, which gives the origin for absolute URLs.
             page: The result of `read`.
-            urls_of: Returns one URL for each file, in order. It is called in the client's turn.
+            urls_of: Returns a URL for each of the given files, in order, in the client's turn.
             version: The version to describe; empty for the whole project.
         """
         async with self._workers.turn(request) as run:
-            return await self._describe(request, page, await urls_of(run), version, {})
+            urls = await urls_of(await self._decode(page, version), run)
+            return await self._describe(request, page, urls, version, {})
 
     async def _describe(
         self,
@@ -158,44 +170,40 @@ class JsonResponses:
         version: str,
         info: Mapping[str, Any],
     ) -> Response:
-        project = await self._decode(page)
+        project = await self._decode(page, version)
         if project.status == "quarantined":
             raise ProjectNotFound(f"{page.name!r} is quarantined")
         content = await self._workers.run(_legacy_with_urls, project, urls, _origin(request))
         content["info"] |= info
         if version:
-            content = await self._release(content, version, project, await self._available(page))
+            available = await self._available(page, version)
+            content = await self._release(content, version, project, available)
         headers = {"content-type": "application/json", "cache-control": "max-age=10"}
         if project.last_serial is not None:
             headers["x-pypi-last-serial"] = str(project.last_serial)
         return Response(await self._workers.run(msgspec.json.encode, content), 200, headers)
 
-    async def _available(self, page: Page) -> set[str]:
-        """Return the names of the files on a page that can be downloaded now."""
+    async def _available(self, page: Page, version: str) -> set[str]:
+        """Return the names of the files of a release that can be downloaded now."""
         if page.is_outage:
             page = await self._pages.get(PageRequest(page.name, purpose=Purpose.INSTALL))
-        return {file.filename for file in (await self._decode(page)).files}
+        return {file.filename for file in (await self._decode(page, version)).files}
 
     async def _release(
         self, content: dict[str, Any], version: str, project: Project, available: set[str]
     ) -> dict[str, Any]:
-        """Return the part of a project's answer that is about one version, with its metadata."""
-        releases = content.pop("releases")
-        wanted = parse_version(version) or version
-        found_as = next((each for each in releases if wanted in {parse_version(each), each}), None)
-        unhashed = (version_in(file.filename) for file in project.files if file.sha256 is None)
-        if any(wanted in {parse_version(each), each} for each in unhashed):
+        """Return the answer about a version, with its metadata. `project` has only its files."""
+        if any(file.sha256 is None for file in project.files):
             # A tool would lock only those files that the node happens to have downloaded.
             raise UpstreamInvalid(
                 f"the index of {project.name!r} gives no SHA-256, which the JSON API needs",
                 hint="name that index as a source of the project",
             )
-        if found_as is None or not (files := releases[found_as]):
+        if not (files := [row for rows in content.pop("releases").values() for row in rows]):
             raise ProjectNotFound(f"{project.name!r} has no files of version {version!r}")
-        named = {row["filename"] for row in files}
         # The metadata of a wheel is final, and cheap to get. Indexes use the first upload.
         chosen = min(
-            (file for file in project.files if file.filename in named),
+            project.files,
             key=lambda file: (
                 file.filename not in available,
                 not file.is_wheel,
@@ -220,6 +228,19 @@ class JsonResponses:
             "yanked_reason": files[0]["yanked_reason"] if yanked else None,
         }
         return {**content, "urls": files}
+
+
+def _only(project: Project, version: str) -> Project:
+    """Return a project with only the files of one version, in any spelling."""
+    wanted = parse_version(version) or version
+    spellings = {file.filename: version_in(file.filename) for file in project.files}
+    same = {text for text in set(spellings.values()) if wanted in {parse_version(text), text}}
+    files = tuple(file for file in project.files if spellings[file.filename] in same)
+    return replace(project, files=files, versions=(), dropped=())
+
+
+def _weight(release: Project) -> int:
+    return min(MAX_KEPT_FILES, 2 + len(release.files))
 
 
 def _legacy_with_urls(project: Project, urls: Sequence[str], origin: str) -> dict[str, Any]:
