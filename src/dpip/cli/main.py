@@ -51,7 +51,7 @@ _EXAMPLES = {
 def run_and_exit(table: CommandTable) -> NoReturn:
     """Run the command line of this process and exit with its code."""
     use_utf8()
-    if sys.argv[1:2] in (["resolve"], ["run"], ["install"], ["download"]):
+    if sys.argv[1:2] in (["resolve"], ["run"], ["install"], ["download"], ["join"]):
         # They make many objects and little garbage.
         gc.set_threshold(100_000)
         _exit_at_once(_main_on_terminals(table))
