@@ -110,14 +110,18 @@ def site(tmp_path: Path) -> Iterator[Site]:
         yield made
 
 
-@pytest.fixture(scope="module")
-def large_site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Site]:
+@pytest.fixture(scope="module", params=["no rules", pytest.param("blocks", marks=pytest.mark.full)])
+def large_site(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[Site]:
     archives = (
         Archive(f"p{count}-1.{n}-py3-none-any.whl", b"%d %d" % (count, n), b"Name: p\n")
         for count in (50, 5000, 6000)
         for n in range(count)
     )
     with site_with(tmp_path_factory.mktemp("home"), *archives) as made:
+        if request.param == "blocks":
+            made.dpip("block", "p50==1.49", "p5000==1.49", "--why", "steals tokens")
         yield made
 
 
@@ -171,6 +175,8 @@ def test_no_page_is_decoded_for_a_file_or_its_metadata(
     with counted_work() as work:
         for file in files[first : first + 2]:
             path = urljoin(large_site.page_path(client, name), file["url"])
+            # The proxy asks the node for the URL of a host.
+            path = path.replace("http://", "/upstream/")
             assert large_site.ask(client, f"{path}.metadata").body == b"Name: p\n"
             assert large_site.ask(client, path).status == 200
     assert not work
