@@ -16,7 +16,16 @@ from statistics import median
 from typing import TYPE_CHECKING, NamedTuple
 
 from benchmarks.day.commands import COMMANDS, PROJECTS, Command, result_in, write_project
-from benchmarks.day.machines import INDEXES, LIVE, PLAIN, WAYS, Machine, Usage, index_variables
+from benchmarks.day.machines import (
+    FROM_NOTHING,
+    INDEXES,
+    LIVE,
+    PLAIN,
+    WAYS,
+    Machine,
+    Usage,
+    index_variables,
+)
 from benchmarks.runs import add_pip
 from benchmarks.servers import free_port
 
@@ -43,8 +52,10 @@ class Row(NamedTuple):
     @property
     def is_possible(self) -> bool:
         command = COMMANDS[self.command]
-        if self.way == "job":
-            return self.cache == "empty" and not command.is_repeated
+        if self.way in FROM_NOTHING:
+            # The node of a job is its server.
+            has_such_node = self.way == "job" or self.node == "new"
+            return has_such_node and self.cache == "empty" and not command.is_repeated
         if command.plain:
             return self.way in {"run", "member"}
         return not (command.needs_dpip_run and self.way == "setup")
@@ -65,7 +76,9 @@ SHORT = (
     Row(_NEAR, "large", "uv sync", "empty", "setup", "warm"),
     Row(_NEAR, "large", "uv sync", "empty", "run", "warm"),
     Row(_NEAR, "pandas", "uv pip install --compile-bytecode", "warm", "run", "warm"),
+    Row(_NEAR, "pandas", "dpip install --no-compile", "empty", "first run", "new"),
     Row("like PyPI", "large", "uv lock", "empty", "setup", "warm"),
+    Row("like PyPI", "small", "uv sync", "empty", "job", "warm"),
 )
 
 

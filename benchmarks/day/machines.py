@@ -33,8 +33,9 @@ INDEXES = {"no validators": ("15", ""), "like PyPI": ("30", "pypi")}
 LIVE = "live"
 """PyPI itself, which is for a few rows at a time."""
 PLAIN = "plain"
-WAYS = ("run", "setup", "member", "server", "job")
-"""A job is a member that begins with nothing, and whose `dpip join` counts too."""
+WAYS = ("run", "setup", "member", "server", "first run", "job")
+FROM_NOTHING = frozenset({"first run", "job"})
+"""In these ways, the command has to start a node. A job also has to join its team first."""
 MAX_AGE = 600
 """Seconds for which PyPI lets caches use a page."""
 _REQUESTS = re.compile(r'_seconds_count\{route="(?:simple|files|upstream)"\} (\S+)')
@@ -149,20 +150,26 @@ class Machine:
             "VIRTUAL_ENV": str(folder / ".venv"),
             **{f"{tool}_CACHE_DIR": str(cache / tool) for tool in ("UV", "PIP", "POETRY", "PDM")},
         }
-        if self.way != "job":
-            return self._measure(self._line(command), folder, environ)
+        line = self._line(command)
+        if self.way not in FROM_NOTHING:
+            return self._measure(line, folder, environ)
         with tempfile.TemporaryDirectory(dir=self._folder) as runner:
             self._home = Path(runner, "node")
             environ |= {"HOME": runner, "DPIP_HOME": str(self._home)}
+            if self.way == "job":
+                line = f"dpip join && {line}"
+            else:
+                environ["DPIP_PORT"] = str(self._ports[0])
             try:
-                return self._measure(f"dpip join && {self._line(command)}", folder, environ)
+                return self._measure(line, folder, environ)
             finally:
                 self._dpip("node", "stop", "--home", str(self._home))
 
     def _line(self, command: Command) -> str:
         if self.way == PLAIN:
             return command.plain or command.line
-        is_wrapped = self.way in {"run", "job"} or (self.way == "member" and command.needs_dpip_run)
+        is_set_up = self.way in {"setup", "member"} and not command.needs_dpip_run
+        is_wrapped = not is_set_up and self.way != "server"
         return f"dpip run -- {command.line}" if is_wrapped and not command.plain else command.line
 
     def _measure(self, line: str, folder: Path, environ: dict[str, str]) -> Usage:
