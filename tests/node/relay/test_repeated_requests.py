@@ -15,6 +15,7 @@ import pytest
 from tests.lib.fixture_index import FixtureIndex, Switches
 from tests.lib.nodes import dpip, node
 from tests.lib.stand_ins import recorded_calls
+from tests.lib.team import Team
 from tests.lib.timeouts import expiring
 from tests.lib.uploading import token, upload
 from tests.lib.wheels import Archive, wheel
@@ -152,6 +153,29 @@ def test_a_page_is_sent_again_without_work_for_its_files(
         unchanged = large_site.page(client, name, If_None_Match=first.headers["etag"])
     assert (again.status, again.body, unchanged.status) == (200, first.body, 304)
     assert not work
+
+
+@pytest.mark.parametrize("has_validators", [True, False])
+@pytest.mark.parametrize("home", ["server", "alice"])
+def test_a_page_that_the_index_confirms_costs_a_team_no_work_for_its_files(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, home: str, has_validators: bool
+) -> None:
+    for name, value in expiring(confirmed_page=0).items():
+        monkeypatch.setenv(name, value)
+    with Team(tmp_path) as team:
+        team.index.switches.etag = has_validators
+        team.index.add("lamp", OLD)
+        team.start("server")
+        team.add_member("alice").wait_until_idle()
+        site = Site(team.nodes[home], team.index, team.index)
+        for _ in range(2):
+            site.page("uv lock", Cache_Control="max-age=0")
+        team.index.requests.clear()
+        with counted_work() as work:
+            assert site.offered("uv lock", Cache_Control="max-age=0") == [OLD.filename]
+        assert (team.index.count("/simple/lamp/"), work) == (1, {})
+        team.index.add("lamp", NEW)
+        assert site.offered("uv lock", Cache_Control="max-age=0") == [OLD.filename, NEW.filename]
 
 
 def test_the_commands_of_uv_that_lock_share_a_page(site: Site) -> None:

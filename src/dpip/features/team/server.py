@@ -268,7 +268,8 @@ class TeamServer:
         headers = stored.headers | (_STALE if page.is_stale and not stored.is_partial else {})
         # A client certificate or a VPN may protect the index. The member then shares as little.
         has_credentials = self._core.index.is_restricted()
-        if query.etag is not None and query.etag == stored.headers.get("etag"):
+        etag = stored.headers.get("etag") or self._stored_etag(page)
+        if etag is not None and etag == query.etag:
             return PageAnswer(
                 PageResponse(stored.url, 304, headers, has_credentials=has_credentials)
             )
@@ -281,6 +282,13 @@ class TeamServer:
             )
 
         return _WholePage(page, make_answer)
+
+    def _stored_etag(self, page: Page) -> str | None:
+        """Return the ETag that nodes make up from the bytes of a page whose index sends none."""
+        catalog = self._core.pages.upstream.catalog
+        record = catalog.page_record(page.name)
+        is_that_page = catalog.revision(page.name) == page.content.version
+        return record.etag if record and is_that_page else None
 
     def _with_pins(self, page: Page, *, is_partial: bool = False) -> _WholePage:
         """Return a page with the files that upstream has deleted, and that this server keeps."""
