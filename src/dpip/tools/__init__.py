@@ -29,6 +29,7 @@ import-contracts.toml keeps all others private.
     pip_tools                       where pip-tools looks for its settings
     pip_cache                       the downloads in pip's cache
     pip_versions                    the versions of pip whose behaviour differs
+    uv_bytecode                     whether a call of uv compiles bytecode, and for which Python
     uv_folders                      the folders in which uv works and looks for its project
     uv_settings, uv_merge           the files with uv's settings, and how uv merges them
     uv_workspace                    the workspace that a folder is in
