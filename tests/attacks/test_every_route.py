@@ -1,6 +1,6 @@
 """No route of a node gives away a blocked file, nor a private one to somebody who is no reader.
 
-Each is also in the table of `docs/manual/security.md`.
+Each is also in the table of `docs/reference/access.md`.
 """
 
 from __future__ import annotations
@@ -56,8 +56,8 @@ def route_paths(home: Path) -> list[str]:
 
 
 def documented_paths() -> dict[str, set[str]]:
-    """Return the paths in the table of `security.md`, by the setting of their port."""
-    page = (ROOT / "docs/manual/security.md").read_text("utf-8")
+    """Return the paths in the table of `access.md`, by the setting of their port."""
+    page = (ROOT / "docs/reference/access.md").read_text("utf-8")
     section = page.split("## Who may use which path")[1]
     paths: dict[str, set[str]] = {}
     for row in re.findall(r"^\| `.*", section.partition("\n## ")[0], re.MULTILINE):

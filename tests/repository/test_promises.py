@@ -1,4 +1,4 @@
-"""Each promise of docs/manual/security.md has a test, and each attack names its promise.
+"""Each promise of docs/reference/promises.md has a test, and each attack names its promise.
 
 The marks are read from the source, because a run collects only the tests of its own level.
 """
@@ -20,7 +20,7 @@ Promises = dict[str, set[str]]
 
 
 def documented() -> list[str]:
-    page = (ROOT / "docs/manual/security.md").read_text("utf-8")
+    page = (ROOT / "docs/reference/promises.md").read_text("utf-8")
     section = page.partition("\n## Promises\n")[2].partition("\n## ")[0]
     return [heading.strip("`") for heading in re.findall(r"(?m)^### (.+)$", section)]
 
