@@ -97,7 +97,7 @@ def test_helia_fetches_through_the_router(site: Site) -> None:
 
 def test_kubo_how_to_works_as_written(site: Site, tmp_path: Path) -> None:
     kubo = scratch.create(programs.require("kubo"), tmp_path / "kubo", Provide={"Enabled": True})
-    page = (programs.ROOT / "docs/manual/ipfs.md").read_text("utf-8")
+    page = (programs.ROOT / "docs/reference/ipfs-network.md").read_text("utf-8")
     section = page.partition("## Let Kubo fetch")[2].replace("http://127.0.0.1:4747", site.url)
     for line in re.findall(r"(?m)^ipfs (.*)", section):
         kubo.run(*shlex.split(line))
