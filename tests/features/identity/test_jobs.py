@@ -41,7 +41,7 @@ def test_uv_shows_why_it_is_refused(company: Company) -> None:
 def test_the_lines_of_the_guide_for_twine(company: Company) -> None:
     require("curl")
     company.trust_jobs()
-    guide = (ROOT / "docs/manual/signing-in.md").read_text("utf-8")
+    guide = (ROOT / "docs/reference/trust-rules.md").read_text("utf-8")
     [script] = [each for each in re.findall(r"(?s)```sh\n(.*?)```", guide) if "twine" in each]
     done = company.shell(for_company(script, company), **company.on_ci("github"))
     assert done.returncode == 0, done.stdout + done.stderr
