@@ -1,5 +1,5 @@
 # A node for a team: docker compose up --detach
-# Tested with Docker Compose on podman; untried with a Docker engine. See docs/manual/servers.md.
+# Tested with Docker Compose on podman; untried with a Docker engine. See docs/manual/containers.md.
 services:
   dpip:
     build:

@@ -1,5 +1,5 @@
 # A dpip node on every machine of a cluster. Pods install from http://packages.dpip:4747/simple/.
-# Checked against the Kubernetes schemas; untried in a cluster. See docs/manual/servers.md.
+# Checked against the Kubernetes schemas; untried in a cluster. See docs/manual/containers.md.
 apiVersion: v1
 kind: Namespace
 metadata:

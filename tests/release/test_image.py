@@ -127,7 +127,7 @@ def test_the_image_serves_packages(buildah: list[str], tmp_path: Path) -> None:
 
 def test_compose_runs_a_node(engine: Engine) -> None:
     shutil.copy(programs.ROOT / "compose.yaml", engine.folder)
-    engine.shell(lines_of("servers.md", "docker compose up"))
+    engine.shell(lines_of("containers.md", "docker compose up"))
     engine.shell("docker compose exec dpip dpip block desk --why 'steals keys'")
     install(engine, f"http://{HOST}:4747", "lamp")
     until(lambda: "steals keys" in engine.shell("docker compose logs 2>&1"))
