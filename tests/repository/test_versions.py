@@ -72,14 +72,14 @@ def test_the_docs_name_these_versions(claim: str, expected: str) -> None:
 
 def test_the_table_of_platforms_has_a_row_for_each_kind_of_run() -> None:
     oldest, *between, newest = VERSIONS["PYTHONS"]
-    rows = re.findall(r"\| ((?:Python|SQLite) 3[^|]+) \|", text_of("docs/manual/installation.md"))
+    rows = re.findall(r"\| ((?:Python|SQLite) 3[^|]+) \|", text_of("docs/reference/systems.md"))
     pythons = [f"Python {versions}" for versions in (oldest, ", ".join(between), newest)]
     assert rows == [*pythons, f"SQLite {SQLITE}"]
 
 
 def test_the_tutorial_names_the_pythons_that_dpip_only_installs_for() -> None:
     named = " and ".join(VERSIONS["TARGET_PYTHONS"])
-    assert f"tested with Python {named}." in text_of("docs/manual/installation.md")
+    assert f"tested with Python {named}." in text_of("docs/reference/systems.md")
 
 
 def test_the_workflows_name_these_versions() -> None:
