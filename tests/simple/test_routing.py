@@ -137,3 +137,8 @@ def test_the_page_of_uploads_never_opens_a_name_to_upstream() -> None:
     assert not Routes.from_patterns({"acme": "private", uploads_of("acme"): "private"}).extends(
         "acme"
     )
+
+
+@pytest.mark.parametrize("pattern", ["lab.*", "Lab_*", "lab-*"])
+def test_a_prefix_may_end_in_any_separator(pattern: str) -> None:
+    assert Routes.from_patterns({pattern: "private"}).patterns() == {"lab-*": "private"}

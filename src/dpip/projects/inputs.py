@@ -19,7 +19,7 @@ Severity = Literal["stop", "warning", "note"]
 commands that do not have the rules of each tool, as prefetch has."""
 
 
-class Finding(NamedTuple):
+class IgnoredSetting(NamedTuple):
     """A setting that dpip has read, and does not obey."""
 
     text: str
@@ -32,7 +32,7 @@ class Finding(NamedTuple):
 class ProjectInputs(Inputs):
     """Requirements files, with the sources and limits that only projects and settings can have."""
 
-    findings: list[Finding] = []
+    findings: list[IgnoredSetting] = []
 
     sources: list[PackageSource] = []
     """Where single packages come from, as in `[tool.uv.sources]`."""
@@ -91,5 +91,5 @@ class ProjectInputs(Inputs):
                 f"the index {bare_url(self.written.get(before, before))} of a project or of uv is"
                 " ignored as the default index: a later input names another one"
             )
-            self.findings.append(Finding(text))
+            self.findings.append(IgnoredSetting(text))
         super().apply(option, value)

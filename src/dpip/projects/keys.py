@@ -8,7 +8,7 @@ from __future__ import annotations
 from enum import StrEnum
 
 
-class Effect(StrEnum):
+class KeyEffect(StrEnum):
     """What a key means to dpip. The values are the words of the reference."""
 
     OBEYED = "obeyed"
@@ -20,13 +20,13 @@ class Effect(StrEnum):
     STOPS = "stops"
 
 
-def _effects(names: dict[Effect, str]) -> dict[str, Effect]:
+def _effects(names: dict[KeyEffect, str]) -> dict[str, KeyEffect]:
     return {key: effect for effect, text in names.items() for key in text.split()}
 
 
 UV_KEYS = _effects(
     {
-        Effect.OBEYED: """
+        KeyEffect.OBEYED: """
             allow-insecure-host build-constraint-dependencies config-settings
             constraint-dependencies dependency-groups dev-dependencies environments
             exclude-dependencies exclude-newer exclude-newer-package extra-index-url find-links
@@ -34,21 +34,21 @@ UV_KEYS = _effects(
             no-index no-sources no-sources-package only-binary override-dependencies package pip
             prerelease prerelease-package required-environments resolution sources workspace
         """,
-        Effect.OPTION: """
+        KeyEffect.OPTION: """
             all-extras extra group http-proxy https-proxy no-emit-package output-file
             python-platform upgrade upgrade-package
         """,
-        Effect.SWITCH: """
+        KeyEffect.SWITCH: """
             emit-build-options emit-find-links emit-index-url generate-hashes no-annotate no-deps
             no-strip-markers offline python python-version universal
         """,
-        Effect.SPLITS: "fork-strategy minimum-libc-version",
-        Effect.STOPS: "dependency-metadata no-extra proxy-index torch-backend",
-        Effect.WARNS: """
+        KeyEffect.SPLITS: "fork-strategy minimum-libc-version",
+        KeyEffect.STOPS: "dependency-metadata no-extra proxy-index torch-backend",
+        KeyEffect.WARNS: """
             config-settings-package extra-build-dependencies extra-build-variables
             no-build-isolation no-build-isolation-package no-proxy
         """,
-        Effect.HARMLESS: """
+        KeyEffect.HARMLESS: """
             add-bounds allow-empty-requirements annotation-style attestations audit
             break-system-packages build-backend cache-dir cache-keys check-url compile-bytecode
             concurrent-builds concurrent-downloads concurrent-installs conflicts
@@ -66,43 +66,45 @@ UV_KEYS = _effects(
 INDEX_KEYS = {
     "uv": _effects(
         {
-            Effect.OBEYED: "authenticate default explicit format name url",
-            Effect.STOPS: "exclude-newer exclude-newer-package ignore-error-codes",
-            Effect.HARMLESS: """
+            KeyEffect.OBEYED: "authenticate default explicit format name url",
+            KeyEffect.STOPS: "exclude-newer exclude-newer-package ignore-error-codes",
+            KeyEffect.HARMLESS: """
                 artifact-base-url cache-control hash-algorithm ignore-file-sizes publish-url
             """,
         }
     ),
-    "poetry": _effects({Effect.OBEYED: "name priority url", Effect.HARMLESS: "default secondary"}),
+    "poetry": _effects(
+        {KeyEffect.OBEYED: "name priority url", KeyEffect.HARMLESS: "default secondary"}
+    ),
     "pdm": _effects(
         {
-            Effect.OBEYED: "exclude_packages include_packages name password type url username",
-            Effect.WARNS: "ca_certs client_cert client_key verify_ssl",
+            KeyEffect.OBEYED: "exclude_packages include_packages name password type url username",
+            KeyEffect.WARNS: "ca_certs client_cert client_key verify_ssl",
         }
     ),
 }
 """By tool, the keys in the row of an index. Any other stops."""
 PDM_RESOLUTION_KEYS = _effects(
     {
-        Effect.OBEYED: "exclude-newer exclude-newer-override respect-source-order",
-        Effect.STOPS: "allow-prereleases excludes no-binary only-binary overrides prefer-binary",
+        KeyEffect.OBEYED: "exclude-newer exclude-newer-override respect-source-order",
+        KeyEffect.STOPS: "allow-prereleases excludes no-binary only-binary overrides prefer-binary",
     }
 )
 """The keys of `[tool.pdm.resolution]`. Any other stops."""
 PDM_VARIABLES = _effects(
     {
-        Effect.OBEYED: "PDM_IGNORE_STORED_INDEX PDM_PYPI_PASSWORD PDM_PYPI_URL PDM_PYPI_USERNAME",
-        Effect.STOPS: "PDM_NO_BINARY PDM_ONLY_BINARY PDM_OVERRIDE PDM_PREFER_BINARY",
+        KeyEffect.OBEYED: "PDM_IGNORE_STORED_INDEX PDM_PYPI_PASSWORD PDM_PYPI_URL PDM_PYPI_USERNAME",
+        KeyEffect.STOPS: "PDM_NO_BINARY PDM_ONLY_BINARY PDM_OVERRIDE PDM_PREFER_BINARY",
     }
 )
 """The variables that change the result of `pdm lock`."""
 POETRY_DEPENDENCY_KEYS = _effects(
     {
-        Effect.OBEYED: """
+        KeyEffect.OBEYED: """
             branch develop file git markers path platform python rev source subdirectory tag url
         """,
-        Effect.STOPS: "allow-prereleases extras version",
-        Effect.HARMLESS: "optional",
+        KeyEffect.STOPS: "allow-prereleases extras version",
+        KeyEffect.HARMLESS: "optional",
     }
 )
 """The keys with which `[tool.poetry.dependencies]` adds to a requirement of `[project]`."""

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.base.http.urls import index_root
 from dpip.base.secrets.url_secrets import expand_variables, hide_secrets
-from dpip.projects.keys import GUIDING, UV_KEYS, Effect
+from dpip.projects.keys import GUIDING, UV_KEYS, KeyEffect
 from dpip.tools import is_lock
 from dpip.tools.files import (
     PROJECT_FILE,
@@ -339,6 +339,6 @@ def is_deciding(key: str) -> bool:
     key = key.replace("_", "-")
     if key in {"index-strategy", "proxy-index"}:
         return False  # The first is obeyed, and `uv.py` looks at the entries of the second.
-    if UV_KEYS.get(key) is Effect.STOPS:
+    if UV_KEYS.get(key) is KeyEffect.STOPS:
         return True
     return key in _DECIDING_NAMES or re.search("|".join(_DECIDING), key) is not None

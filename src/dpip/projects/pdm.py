@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import index_root
-from dpip.projects.keys import PDM_VARIABLES, Effect
+from dpip.projects.keys import PDM_VARIABLES, KeyEffect
 from dpip.projects.model import (
     Indexes,
     NamedIndex,
@@ -127,17 +127,17 @@ class _Pdm(ProjectTool):
 
     def add_limits(self, folder: Path, environ: Mapping[str, str], inputs: ProjectInputs) -> None:
         """Add `exclude-newer`, which also applies to locked packages and to builds."""
-        from dpip.projects.inputs import Finding  # noqa: PLC0415 - slow, and only for resolving
+        from dpip.projects.inputs import IgnoredSetting  # noqa: PLC0415 - slow, and only for resolving
 
         settings = table(read_toml(path := folder / PROJECT_FILE), "tool", "pdm")
         for name, effect in PDM_VARIABLES.items():
-            if effect is Effect.STOPS and environ.get(name):
+            if effect is KeyEffect.STOPS and environ.get(name):
                 key = name.removeprefix("PDM_").lower()
                 text = f"the variable {name} is not taken into account"
-                inputs.findings.append(Finding(text, key))
+                inputs.findings.append(IgnoredSetting(text, key))
         if table(settings, "options").get("lock"):
             text = f"{path}: tool.pdm.options.lock is ignored"
-            inputs.findings.append(Finding(text, "resolution"))
+            inputs.findings.append(IgnoredSetting(text, "resolution"))
         own = table(settings, "resolution")
         stored = (table(each, "strategy") for each in self.settings(path, environ).values())
         for file, document in self.settings(path, environ).items():

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import UsageError
 from dpip.base.http.own_urls import is_of_any_setup
 from dpip.base.http.urls import index_root
-from dpip.projects.keys import POETRY_DEPENDENCY_KEYS, RELEASE_AGE, Effect
+from dpip.projects.keys import POETRY_DEPENDENCY_KEYS, RELEASE_AGE, KeyEffect
 from dpip.projects.model import (
     DEV_GROUP,
     Indexes,
@@ -118,18 +118,18 @@ class _Poetry(ProjectTool):
         return {each: read_toml(each) for each in files}
 
     def add_limits(self, folder: Path, environ: Mapping[str, str], inputs: ProjectInputs) -> None:
-        from dpip.projects.inputs import Finding  # noqa: PLC0415 - slow, and only for resolving
+        from dpip.projects.inputs import IgnoredSetting  # noqa: PLC0415 - slow, and only for resolving
 
         path = folder / PROJECT_FILE
         for file, settings in self.settings(path, environ).items():
             if table(settings, "solver").get(RELEASE_AGE):
                 text = f"{file}: solver.{RELEASE_AGE} is ignored"
-                inputs.findings.append(Finding(text, RELEASE_AGE))
+                inputs.findings.append(IgnoredSetting(text, RELEASE_AGE))
         if environ.get(name := "POETRY_SOLVER_MIN_RELEASE_AGE", "0") != "0":
-            inputs.findings.append(Finding(f"the variable {name} is ignored", RELEASE_AGE))
+            inputs.findings.append(IgnoredSetting(f"the variable {name} is ignored", RELEASE_AGE))
         for name, key in _ignored_additions(read_toml(path)):
             text = f"{path}: {key} of tool.poetry.dependencies.{name} is ignored"
-            inputs.findings.append(Finding(text, key))
+            inputs.findings.append(IgnoredSetting(text, key))
 
     def groups(self, pyproject: Table) -> list[str]:
         settings = table(pyproject, "tool", "poetry")
@@ -175,7 +175,7 @@ def _ignored_additions(pyproject: Table) -> Iterator[tuple[str, str]]:
             for key, value in row.items():
                 # Without `[project]`, the build puts all but this key into the metadata.
                 counts = name_in_variables(name) in listed or key == "allow-prereleases"
-                stops = POETRY_DEPENDENCY_KEYS.get(key, Effect.STOPS) is Effect.STOPS
+                stops = POETRY_DEPENDENCY_KEYS.get(key, KeyEffect.STOPS) is KeyEffect.STOPS
                 if counts and stops and value not in ("*", False, []):
                     yield name, key
 

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from dpip.base.errors import UsageError
 from dpip.base.packages.requires_python import RequiresPython
 from dpip.projects.files import ProjectFiles
-from dpip.projects.inputs import Finding, ProjectInputs
+from dpip.projects.inputs import IgnoredSetting, ProjectInputs
 from dpip.projects.keys import RELEASE_AGE
 from dpip.projects.lookup import PROJECT_TOOLS, WITH_PYPROJECT, check_tool_is_certain, project_tool
 from dpip.projects.model import only_guides_resolving
@@ -198,7 +198,7 @@ class UserProject:
                 apply_settings(self.folder, settings, {}, for_uv_pip=False)
             except UsageError as error:
                 # uv may well understand it, and the keys after it have not been read.
-                settings.findings.append(Finding(error.message))
+                settings.findings.append(IgnoredSetting(error.message))
         self.reader.add_limits(self.path.parent, self._environ, settings)
         return with_pip_settings(settings, self.pip)
 

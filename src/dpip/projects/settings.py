@@ -1,8 +1,8 @@
-"""The settings of a project that change which versions are chosen.
+"""The settings of a project, and those of uv around it, that change which versions are chosen.
 
 This is the one reader of uv's settings. `tools/uv_merge.py` says which of them count, `uv.py` which
 indexes uv asks, and `keys.py` what each key means to dpip. This module checks their values, and
-adds them to the inputs. What is not obeyed becomes a `Finding`.
+adds them to the inputs. What is not obeyed becomes an `IgnoredSetting`.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ from dpip.base.errors import UsageError
 from dpip.base.http.urls import index_root
 from dpip.projects.files import ProjectFiles
 from dpip.projects.indexes import note_index
-from dpip.projects.inputs import Finding, ProjectInputs, Severity
-from dpip.projects.keys import INDEX_KEYS, PDM_RESOLUTION_KEYS, UV_KEYS, Effect
+from dpip.projects.inputs import IgnoredSetting, ProjectInputs, Severity
+from dpip.projects.keys import INDEX_KEYS, PDM_RESOLUTION_KEYS, UV_KEYS, KeyEffect
 from dpip.projects.lookup import PROJECT_TOOLS
 from dpip.projects.uv import (
     UV_PROJECTS,
@@ -134,7 +134,7 @@ def apply_settings(
     if root.sourced_names or project.sourced_names:
         places.refuse_moved_indexes()
     for key, value in root.document.get(dict, *_PDM_RESOLUTION).items():
-        if value and PDM_RESOLUTION_KEYS.get(key) is not Effect.OBEYED:
+        if value and PDM_RESOLUTION_KEYS.get(key) is not KeyEffect.OBEYED:
             own.report((*_PDM_RESOLUTION, key))
 
 
@@ -165,7 +165,7 @@ class _File(msgspec.Struct):
         text = f"{self.document.origin(keys)}: {dotted(keys)} {effect}"
         # The last of the keys may be a position in a list.
         name = [key for key in keys if isinstance(key, str)][-1]
-        self.inputs.findings.append(Finding(text, name, self.document.find(*keys), severity))
+        self.inputs.findings.append(IgnoredSetting(text, name, self.document.find(*keys), severity))
 
     def add_link(self, place: str) -> None:
         """Add a value of --find-links. A path starts at the file."""
@@ -201,7 +201,14 @@ class _Places(msgspec.Struct):
             counts = setting in self.merged.in_force or (is_replaced and setting.key in _OF_LOCKS)
             # uv refuses an invalid value even if another one overrides it.
             inputs = self.inputs if counts else ProjectInputs()
-            reader = _UvKeys(file.path, file.document, inputs, file.uv_table, is_found=file.is_found, merged=self.merged)
+            reader = _UvKeys(
+                file.path,
+                file.document,
+                inputs,
+                file.uv_table,
+                is_found=file.is_found,
+                merged=self.merged,
+            )
             reader.apply((*file.uv_table, *setting.keys))
             if is_replaced and not counts:
                 effect = "is ignored: as for `uv pip compile`, uv.toml replaces [tool.uv]"
@@ -311,10 +318,8 @@ class _UvKeys(_File, kw_only=True):
                     self.add_link(place)
             case "no-index":
                 inputs.no_index |= document.get(bool, *keys)
-            case "allow-insecure-host" if self.is_found and value:
-                self.report(keys, "is ignored outside of a project: add `--trusted-host`", "warning")
             case "allow-insecure-host":
-                inputs.trusted_hosts += self.strings(keys)
+                self.trust_hosts(keys)
             case "prerelease":
                 self.prerelease(keys, ALL)
             case "prerelease-package":
@@ -336,9 +341,16 @@ class _UvKeys(_File, kw_only=True):
                 if has_foreign_proxy(value):
                     self.report(keys, "is ignored: dpip would ask the index, and not its mirror")
             case key if value not in (_DEFAULTS.get(str(key)), False, [], {}):
-                effect = UV_KEYS.get(str(key), Effect.WARNS)
-                if effect not in {Effect.OBEYED, Effect.HARMLESS}:
-                    self.report(keys, severity="warning" if effect is Effect.WARNS else "stop")
+                effect = UV_KEYS.get(str(key), KeyEffect.WARNS)
+                if effect not in {KeyEffect.OBEYED, KeyEffect.HARMLESS}:
+                    self.report(keys, severity="warning" if effect is KeyEffect.WARNS else "stop")
+
+    def trust_hosts(self, keys: Keys) -> None:
+        hosts = self.strings(keys)
+        if hosts and self.is_found:
+            self.report(keys, "is ignored outside of a project: add `--trusted-host`", "warning")
+        else:
+            self.inputs.trusted_hosts += hosts
 
     def choice(self, keys: Keys, choices: Collection[str]) -> Any:
         if (value := self.document.get(str, *keys)) not in choices:
@@ -402,10 +414,10 @@ def _read_index_rows(file: _File, environ: Mapping[str, str], *, has_uv_settings
             for key in ("name", "url", "priority", "username", "password"):
                 document.get(str, *keys, key)
             for key, value in row.items():
-                effect = INDEX_KEYS[reader.tool.name].get(key, Effect.STOPS)
-                if effect is Effect.STOPS and value not in ([], {}):
+                effect = INDEX_KEYS[reader.tool.name].get(key, KeyEffect.STOPS)
+                if effect is KeyEffect.STOPS and value not in ([], {}):
                     file.report((*keys, key))
-                elif effect is Effect.WARNS and value is not True:
+                elif effect is KeyEffect.WARNS and value is not True:
                     file.report((*keys, key), severity="warning")
             if reader is UV_PROJECTS:
                 _read_uv_row(file, keys, index, environ, has_uv_settings=has_uv_settings)

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 from dpip.base.errors import UsageError
 from dpip.base.files.text import text_of
 from dpip.base.http.own_urls import SETUP_PREFIX, is_of_any_setup
-from dpip.projects.keys import INDEX_KEYS, Effect
+from dpip.projects.keys import INDEX_KEYS, KeyEffect
 from dpip.projects.model import (
     Indexes,
     NamedIndex,
@@ -208,7 +208,7 @@ def _stopping_keys(index: NamedIndex) -> Table:
     written = map(table, value if isinstance(value, list) else [])
     row = next((row for row in written if row.get("url") == index.url), {})
     effects = INDEX_KEYS[UV.name]
-    return {key: row[key] for key in row if effects.get(key, Effect.STOPS) is Effect.STOPS}
+    return {key: row[key] for key in row if effects.get(key, KeyEffect.STOPS) is KeyEffect.STOPS}
 
 
 def python_preference(folder: Path, environ: Mapping[str, str]) -> str:

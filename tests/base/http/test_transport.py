@@ -270,6 +270,25 @@ def test_the_keyring_library_is_asked_by_index_and_then_by_host(
     transport.close()
 
 
+@pytest.mark.process
+def test_the_keyring_command_is_asked_for_each_feed_if_the_library_has_no_login(
+    site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    keyring_of("def get_credential(service, user): return None", monkeypatch)
+    (folder := tmp_path / "vendor").mkdir()
+    (folder / "keyring").write_text('#!/bin/sh\necho "token of $2"\n')
+    (folder / "keyring").chmod(0o755)
+    monkeypatch.setenv("PATH", str(folder), prepend=":")
+    feeds = {name: f"{site.url}/{name}/simple/" for name in ("a", "b")}
+    transport = Transport([url.replace("://", "://me@") for url in feeds.values()], attempts=1)
+    for name, url in feeds.items():
+        site.on(f"/{name}/simple/lamp/", 401)
+        site.on(f"/{name}/simple/lamp/", 200, b"ok")
+        assert get(transport, f"{url}lamp/", {}, 10) == b"ok"
+        assert site.seen[-1][1]["authorization"] == basic("me", f"token of {url}")
+    transport.close()
+
+
 def test_old_keyring_library_returns_passwords_only(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:

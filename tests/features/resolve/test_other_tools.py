@@ -11,6 +11,7 @@ import pytest
 from tests.features.resolve.resolving import Resolve
 from tests.lib import programs
 from tests.lib.fixture_index import FixtureIndex
+from tests.lib.machine import Machine
 from tests.lib.wheels import wheel
 
 pytestmark = pytest.mark.process
@@ -137,3 +138,17 @@ def test_the_root_of_a_workspace_stands_for_its_members(resolve: Resolve) -> Non
     printed = resolve("pyproject.toml")
     assert printed.pins == {"lamp": "9.0"}
     assert "-e ./app" in printed.out
+
+
+def test_prefetch_has_the_login_of_uv(machine: Machine, tmp_path: Path) -> None:
+    uv, store = programs.require("uv"), {"UV_CREDENTIALS_DIR": str(tmp_path / "logins")}
+    with FixtureIndex() as index:
+        index.add("lamp", wheel("lamp", "1.0"))
+        url, index.switches.credentials = index.url, ("ann", "hunter2")
+        machine.write(
+            {"pyproject.toml": f'{PROJECT}[[tool.uv.index]]\nurl = "{url}"\ndefault = true'}
+        )
+        machine.call(uv, "auth", "login", url, "-u", "ann", "--password", "hunter2", **store)
+        machine.call(uv, "lock", **store)
+        machine.dpip("prefetch", code=1)
+        machine.dpip("prefetch", **store)

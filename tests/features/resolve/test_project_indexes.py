@@ -66,11 +66,12 @@ def test_an_explicit_pypi_is_not_asked_for_other_packages(resolve: Resolve) -> N
     assert not resolve.index.requests
 
 
-def test_pack_stops_at_the_default_index_of_uv(resolve, monkeypatch):
+def test_pack_obeys_the_default_index_of_uv(resolve, monkeypatch):
     Path("pyproject.toml").write_text(project("app", "inhouse", more="[tool.uv]"))
-    monkeypatch.setenv("UV_DEFAULT_INDEX", "https://own.example/simple/")
-    printed = resolve("-r pyproject.toml -m inhouse -o a.pyz", command="pack", code=2)
-    assert "UV_DEFAULT_INDEX" in printed.err
+    with FixtureIndex() as own:
+        own.add("inhouse", wheel("inhouse", "1.0"))
+        monkeypatch.setenv("UV_DEFAULT_INDEX", own.url)
+        resolve("-r pyproject.toml -m inhouse:__version__ -o a.pyz", command="pack")
     assert not resolve.index.requests
 
 

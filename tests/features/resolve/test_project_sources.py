@@ -296,7 +296,7 @@ def test_an_index_that_is_no_setting_of_uv_is_only_for_sources(
 
 
 def test_other_settings_stop_the_command_or_are_named_in_warnings(checkout: Checkout) -> None:
-    tables = '[tool.uv]\nlink-mode = "copy"\nfork-strategy = "fewest"\nfuture = 1\n'
+    tables = '[tool.uv]\nlink-mode = "copy"\ntorch-backend = "cpu"\nfuture = 1\n'
     tables += '[tool.pdm.resolution]\nexcludes = ["lamp"]'
     checkout.write({"pyproject.toml": project("app", "lamp", more=tables)})
     error = checkout.error("-r pyproject.toml")
@@ -304,9 +304,9 @@ def test_other_settings_stop_the_command_or_are_named_in_warnings(checkout: Chec
     assert "future" not in error
     checkout.pins("-r pyproject.toml --no-config")
     assert checkout.stderr.splitlines() == [
-        "warning: pyproject.toml, line 7: tool.uv.fork-strategy is ignored",
-        "warning: pyproject.toml, line 10: tool.pdm.resolution.excludes is ignored",
+        "warning: pyproject.toml, line 7: tool.uv.torch-backend is ignored",
         "warning: pyproject.toml, line 8: tool.uv.future is ignored",
+        "warning: pyproject.toml, line 10: tool.pdm.resolution.excludes is ignored",
     ]
 
 

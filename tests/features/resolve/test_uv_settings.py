@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from tests.features.resolve.resolving import Resolve
+from tests.features.resolve.resolving import Resolve, built_sdist
 from tests.lib import programs
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import node
@@ -21,13 +21,14 @@ from dpip import projects, settings
 from dpip.base.errors import DpipError
 from dpip.base.pip.indexes import public_index_url
 from dpip.client.setup import setup
-from dpip.projects.keys import UV_KEYS, Effect
+from dpip.projects.keys import UV_KEYS, KeyEffect
 from dpip.tools.uv_merge import VARIABLES
 
 pytestmark = pytest.mark.process
 
 IGNORED = "dpip does not obey settings that would change the result: "
 LOWEST = 'resolution = "lowest"'
+HASH = f"sha256:{'0' * 64}"
 USER_FILE = "../user/uv/uv.toml"
 PROJECT = '[project]\nname = "app"\nversion = "1"\ndependencies = ["lamp"]\n'
 
@@ -158,6 +159,16 @@ def test_the_advice_ends_the_error(resolve: Resolve, text: str, options: str) ->
     assert IGNORED not in resolve(f"r.in {options}").err
 
 
+def test_a_user_who_forbids_builds_for_uv_gets_none(
+    resolve: Resolve, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    archive = built_sdist(wheel("rug", "1.0"), log := tmp_path / "builds")
+    resolve.add_to_folder("vendor", archive)
+    monkeypatch.setenv("UV_NO_BUILD", "1")
+    assert "no-build forbids that" in resolve(f"./vendor/{archive.filename}", code=1).err
+    assert not log.exists()
+
+
 def test_a_found_file_turns_off_no_check_of_certificates(resolve: Resolve) -> None:
     write(USER_FILE, 'allow-insecure-host = ["own.example"]')
     assert resolve("r.in").err == ""
@@ -221,7 +232,7 @@ def test_the_api_obeys_and_stops_too(resolve: Resolve) -> None:
 
 
 def test_each_key_that_is_said_to_stop_is_named(resolve: Resolve) -> None:
-    stopping = {Effect.STOPS, Effect.OPTION, Effect.SPLITS}
+    stopping = {KeyEffect.STOPS, KeyEffect.OPTION, KeyEffect.SPLITS}
     keys = {key for key, effect in UV_KEYS.items() if effect in stopping}
     write("uv.toml", "".join(f'{key} = "x"\n' for key in keys))
     said = resolve("r.in --universal", code=2).err
@@ -237,7 +248,7 @@ def test_each_key_that_is_said_to_stop_is_named(resolve: Resolve) -> None:
         f'{LOWEST}\n[pip]\nresolution = "highest"',
         '[[index]]\nname = "torch"\nurl = "https://torch.example/"\nexplicit = true',
         'fork-strategy = "fewest"',
-        f'build-constraint-dependencies = [{{requirement = "a==1", hashes = ["sha256:{"0" * 64}"]}}]',
+        f'build-constraint-dependencies = [{{requirement = "a==1", hashes = ["{HASH}"]}}]',
         "UV_LINK_MODE=copy",
         "UV_NO_BUILD=0",
         "UV_INDEX_URL=",
@@ -332,7 +343,7 @@ def not_understood() -> list[str]:
 def test_keys_of_an_index_that_stop(resolve: Resolve, path: str, line: str) -> None:
     write("pyproject.toml", PROJECT)
     write(path, f'[[index]]\nurl = "{resolve.index.url}"\n{line}')
-    key = line.split()[0]
+    key = line.split(maxsplit=1)[0]
     assert f"index[0].{key} is ignored" in resolve("pyproject.toml", code=2).err
     assert any(key in text for text in not_understood())
 

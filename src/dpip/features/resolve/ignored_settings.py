@@ -15,8 +15,8 @@ from dpip.base.errors import UsageError
 from dpip.base.secrets.url_secrets import hide_secrets
 from dpip.cli.text import printable
 from dpip.features.resolve import uv_defaults
-from dpip.projects.inputs import Finding
-from dpip.projects.keys import UV_KEYS, Effect
+from dpip.projects.inputs import IgnoredSetting
+from dpip.projects.keys import UV_KEYS, KeyEffect
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -69,19 +69,22 @@ def check(
         given.options.warn(printable(text))
 
 
-def _with_advice(finding: Finding, given: CommandInputs, args: Mapping[str, Any]) -> Finding | None:
+def _with_advice(
+    finding: IgnoredSetting, given: CommandInputs, args: Mapping[str, Any]
+) -> IgnoredSetting | None:
     """Return a finding with the option that has its effect; None if the command has that effect."""
     key, options = finding.key or "", given.options
     effect = UV_KEYS.get(key)
-    if effect is Effect.SPLITS and not options.universal:
+    if effect is KeyEffect.SPLITS and not options.universal:
         return None
     if key == "no-build-isolation" and options.no_build_isolation:
         return None
     if key == "allow-insecure-host" and options.trusted_host:
         return None
-    if key == "torch-backend" and (options.index_url or options.extra_index_url):
+    named_indexes = (options.index_url or "", *options.extra_index_url)
+    if key == "torch-backend" and any("torch" in url for url in named_indexes):
         return None  # The user has named PyTorch's index.
-    if effect not in {Effect.OPTION, Effect.SWITCH}:
+    if effect not in {KeyEffect.OPTION, KeyEffect.SWITCH}:
         return finding
     option, values = _OPTIONS.get(key, key), finding.value
     if args.get(_attribute(option)) or uv_defaults.is_turned_off(key, args.get("argv", ())):
@@ -97,11 +100,11 @@ def _with_advice(finding: Finding, given: CommandInputs, args: Mapping[str, Any]
 
 def _of_pip(
     given: CommandInputs, args: Mapping[str, Any], irrelevant: Collection[str]
-) -> Iterator[Finding]:
+) -> Iterator[IgnoredSetting]:
     for setting in given.pip_settings:
         counts = setting.effect == "error" and setting.switch is not False
         if counts and setting.name not in irrelevant and (advice := _advice(setting, given, args)):
-            yield Finding(f"pip's setting {setting.key} ({advice})")
+            yield IgnoredSetting(f"pip's setting {setting.key} ({advice})")
 
 
 def _advice(setting: PipSetting, given: CommandInputs, args: Mapping[str, Any]) -> str | None:

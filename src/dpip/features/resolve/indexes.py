@@ -38,7 +38,7 @@ from dpip.features.resolve.options import IndexOfUv
 from dpip.home import Home
 from dpip.ipc.process import read_record
 from dpip.projects.indexes import note_index, unused_login
-from dpip.projects.inputs import Finding
+from dpip.projects.inputs import IgnoredSetting
 from dpip.projects.model import Indexes, NamedIndex
 from dpip.projects.sources import TreeReader
 from dpip.resolver import BuildOptions, IndexConfig, RelayKind
@@ -223,7 +223,7 @@ def add_indexes_of_tool(
     """
     found = [note_index(each, inputs, os.environ) for each in project.indexes.declared]
     notes = filter(None, (unused_login(index, os.environ) for index in found))
-    inputs.findings += (Finding(text, severity="note") for text in notes)
+    inputs.findings += (IgnoredSetting(text, severity="note") for text in notes)
     if options.index_url:
         found = [each._replace(url="") if each.is_default else each for each in found]
     indexes = project.indexes._replace(declared=tuple(found))

@@ -42,7 +42,7 @@ from dpip.features.resolve.indexes import (
 )
 from dpip.features.resolve.uv_defaults import with_files_of_variables
 from dpip.projects.files import ProjectFiles, folder_for_includes, with_workspace
-from dpip.projects.inputs import Finding
+from dpip.projects.inputs import IgnoredSetting
 from dpip.projects.model import Indexes
 from dpip.projects.pip_settings import read_pip_settings, with_pip_settings
 from dpip.projects.reader import ProjectReader, folder_of, is_project, to_request
@@ -153,6 +153,10 @@ def read_inputs(
     for line in dict.fromkeys(inputs.warnings):
         options.warn(line)
     config = index_config(options, inputs, with_uv, default, of_tool)
+    if ALL in with_uv.only_binary and ALL not in own_inputs.only_binary and not with_uv.no_binary:
+        # A user who has set UV_NO_BUILD expects that no code runs, also none from a URL or a path.
+        reason = "uv's setting no-build forbids that"
+        config = msgspec.structs.replace(config, may_build=False, why_no_builds=reason)
     if config.indexes and not options.index_url:
         _check_locked_hosts([source for source in locked if source.url], config)
     # The command's one index needs no source, and may well be a mirror of PyPI.
@@ -199,7 +203,7 @@ def _reconcile(
     )
     if has_others and any(index.url for index in of_tool.asked):
         text = "uv's settings name an index, and a project has indexes of poetry or pdm"
-        with_uv.findings.append(Finding(text))
+        with_uv.findings.append(IgnoredSetting(text))
     if own.index_url != with_uv.index_url:
         own.index_url = None
         if default.index_url and index_root(default.index_url) == index_root(
@@ -350,7 +354,7 @@ def _inputs(
                     f"{project.tool.name} has other indexes for {path} than an earlier project or"
                     " tool has; resolve each project by itself, with the indexes of one tool"
                 )
-                inputs.findings.append(Finding(text))
+                inputs.findings.append(IgnoredSetting(text))
     reader.finish()
     # The output repeats these after its `--index-url`, where pip would obey all of them.
     inputs.extra_index_urls = inputs.extra_indexes_of_pip()

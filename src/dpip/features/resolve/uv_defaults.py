@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from dpip.base.system.places import environment_of
 from dpip.client.environments.target_environment import NoEnvironment, target_python, target_version
 from dpip.projects.files import ProjectFiles
-from dpip.projects.keys import UV_KEYS, Effect
+from dpip.projects.keys import UV_KEYS, KeyEffect
 from dpip.projects.uv import settings_of_uv_pip
 from dpip.resolver.markers.environment import target
 
@@ -49,7 +49,9 @@ def set_switches(args: argparse.Namespace, irrelevant: Collection[str] = ()) -> 
         return
     for setting in _settings(is_untrusted=args.no_build).in_force:
         key = setting.key
-        is_on = UV_KEYS.get(key) is Effect.SWITCH and setting.value is True and "python" not in key
+        is_on = (
+            UV_KEYS.get(key) is KeyEffect.SWITCH and setting.value is True and "python" not in key
+        )
         if is_on and not (key in irrelevant or is_turned_off(key, vars(args).get("argv", ()))):
             setattr(args, key.replace("-", "_"), True)
 
