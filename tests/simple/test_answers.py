@@ -16,10 +16,13 @@ PAGES = [
     "<title>Index of /simple/desk-lamp/</title><a href='../'>../</a>",
     "<H1 class='name'>Desk_Lamp</H1>",
     '<!DOCTYPE html><html><meta name="pypi:project-status" content="quarantined"><body></body>',
+    '<meta name="pypi:repository-version" content="1.0"><title>Simple index</title>',
 ]
 OTHERS = [
     "",
     "Down for maintenance",
+    "<h1>No permission for desk-lamp</h1>",
+    '<meta name="pypi:repository-version" content="1.0"><a href="desk-lamp/">desk-lamp</a>',
     "<title>Down for maintenance</title>We cannot show /simple/desk-lamp/ at the moment.",
     "<title>Sign in</title><form action='/login?next=/simple/desk-lamp/'>desk-lamp</form>",
     "<html><script src='app.js'></script><div id='root'></div></html>",
@@ -59,7 +62,7 @@ def test_403_means_no_project_only_where_there_are_no_logins(
 
 
 @pytest.mark.parametrize("has_credentials", [False, True])
-def test_a_mirrors_page_is_deleted_only_by_an_anonymous_404(has_credentials):
+def test_a_page_of_unknown_login_is_deleted_only_by_an_anonymous_404(has_credentials):
     response = IndexResponse("lamp", "https://index.example/lamp/", 404, b"", has_credentials)
     expected = IndexAnswer.REFUSAL if has_credentials else IndexAnswer.NO_PROJECT
-    assert judge(response, Stored.EDITED_PAGE) is expected
+    assert judge(response, Stored.OTHER_PAGE) is expected

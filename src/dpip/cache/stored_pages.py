@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import TYPE_CHECKING
 
+from dpip.base.http.urls import origin_of
 from dpip.simple.answers import Stored
 
 if TYPE_CHECKING:
+    from dpip.simple.page import PageResponse
     from dpip.store.catalog.catalog import Catalog
 
 
@@ -22,5 +25,26 @@ def stored_page(catalog: Catalog, index_url: str, name: str, *, is_pypi: bool) -
         # It ignores credentials, such as the `default` entry of a netrc file.
         return Stored.OPEN_PAGE
     if content.head is None:
-        return Stored.EDITED_PAGE
-    return Stored.PROTECTED_PAGE if content.head.has_credentials else Stored.OPEN_PAGE
+        return (
+            Stored.PROTECTED_PAGE if catalog.get_mark(_mark(catalog, name)) else Stored.OTHER_PAGE
+        )
+    if _has_needed_login(content.head, index_url):
+        return Stored.PROTECTED_PAGE
+    return Stored.OTHER_PAGE if content.head.has_credentials else Stored.OPEN_PAGE
+
+
+async def note_login(catalog: Catalog, index_url: str, name: str, response: PageResponse) -> None:
+    """Keep whether a page was read with credentials, if it is stored without its response."""
+    key = _mark(catalog, name)
+    if _has_needed_login(response, index_url):
+        await asyncio.wrap_future(catalog.set_mark(key, "yes"))
+    elif catalog.get_mark(key):
+        await asyncio.wrap_future(catalog.delete_mark(key))
+
+
+def _has_needed_login(response: PageResponse, index_url: str) -> bool:
+    return response.has_credentials and origin_of(response.url).host == origin_of(index_url).host
+
+
+def _mark(catalog: Catalog, name: str) -> str:
+    return f"login {catalog.index_url} {name}"

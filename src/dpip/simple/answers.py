@@ -30,6 +30,7 @@ _BLANK_HTML = re.compile(
     rb"\s*(?:<(?:!doctype|!--|/?(?:html|head|title|body|br)\b|meta (?!http-equiv))[^<>]*>\s*)+",
     re.IGNORECASE,
 )
+_SIMPLE_API_TAG = re.compile(rb"""<meta\s+name=["']pypi:""", re.IGNORECASE)
 _MAX_BLANK = 4096
 """Bytes. A longer page is not searched for being blank."""
 
@@ -51,9 +52,9 @@ class Stored(enum.Enum):
     """A page that was read without credentials."""
     PROTECTED_PAGE = enum.auto()
     """A page that was read with credentials."""
-    EDITED_PAGE = enum.auto()
-    """A page that a mirror's rules or a followed index have changed. How it was read is not kept,
-    so it is taken to be read like the present request."""
+    OTHER_PAGE = enum.auto()
+    """A page of which that is not known, as if another host has sent it to a login. It is taken to
+    be read like the present request."""
 
 
 class IndexResponse(msgspec.Struct, frozen=True):
@@ -85,7 +86,7 @@ def judge(response: IndexResponse, stored: Stored) -> IndexAnswer:
     if status in NOT_FOUND or _is_object_stores_not_found(response):
         # The login may have expired, and nothing tells that from a deletion.
         needs_login = stored is Stored.PROTECTED_PAGE or (
-            stored is Stored.EDITED_PAGE and response.has_credentials
+            stored is Stored.OTHER_PAGE and response.has_credentials
         )
         return IndexAnswer.REFUSAL if needs_login else IndexAnswer.NO_PROJECT
     if status in REDIRECTS:
@@ -93,6 +94,11 @@ def judge(response: IndexResponse, stored: Stored) -> IndexAnswer:
         # has had, the target may as well be a form to sign in.
         return IndexAnswer.NO_PROJECT if stored is Stored.NO_PAGE else IndexAnswer.REFUSAL
     return IndexAnswer.REFUSAL if status in _DENIED else IndexAnswer.UNUSABLE
+
+
+def names_archive(body: bytes) -> bool:
+    """Return whether a tool might find a package in a body, although that is no project's page."""
+    return re.search(rf"{ARCHIVE_PATTERN}\b".encode(), body, re.IGNORECASE) is not None
 
 
 def _is_object_stores_not_found(response: IndexResponse) -> bool:
@@ -130,10 +136,13 @@ def _lists_file(body: bytes, name: str) -> bool:
 
 
 def _is_page_without_files(html: bytes, name: str) -> bool:
-    """Return whether HTML is blank, or has a heading such as "Links for lamp"."""
-    if len(html) <= _MAX_BLANK and _BLANK_HTML.fullmatch(html):
-        return True
-    before_name = r"(?:[^<]{0,200}\b(?:for|of)\b[^<]{0,200}?[\s/])?"
+    """Return whether HTML is an empty list of files, or has a heading such as "Links for lamp"."""
+    if len(html) <= _MAX_BLANK:
+        is_empty_list = _SIMPLE_API_TAG.search(html) and b"href" not in html.lower()
+        if is_empty_list or _BLANK_HTML.fullmatch(html):
+            return True
+    words = r"(?:links|files|index|listing|packages)\s+(?:for|of)"
+    before_name = rf"(?:[^<]{{0,200}}\b{words}\b[^<]{{0,200}}?[\s/])?"
     heading = rf"<(?:title|h1)[^<>]{{0,200}}>\s*{before_name}{_spellings(name)}/?\s*<"
     return re.search(heading.encode(), html, re.IGNORECASE) is not None
 

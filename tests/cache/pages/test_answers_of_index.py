@@ -17,8 +17,10 @@ from dpip.cache.configured import ConfiguredIndex
 from dpip.cache.pages.cache import PageCache
 from dpip.cache.pages.clients import ConfiguredClient
 from dpip.cache.pages.freshness import FreshnessPolicy
+from dpip.cache.pages.storing import store_page
 from dpip.cache.pages.writes import PageWrites
 from dpip.settings import Settings
+from dpip.simple.model import with_files
 from dpip.simple.page import PageRequest
 from dpip.simple.repository import AccessDenied, ProjectNotFound
 from dpip.store.catalog.catalog import Catalog
@@ -126,6 +128,38 @@ def test_upstream_is_not_followed_to_another_host_for_a_page_that_needed_a_login
     asyncio.run(story())
 
 
+def test_pages_of_another_host_with_a_login_stay_current(tmp_path, index, monkeypatch):
+    (tmp_path / "netrc").write_text("default login me password token")
+    monkeypatch.setenv("NETRC", str(tmp_path / "netrc"))
+    target = f"{index.url}lamp/".replace("127.0.0.1", "localhost")
+
+    async def story():
+        with ScriptedIndex() as moved:
+            moved.answer_all(Reply(302, headers={"Location": target}))
+            async with page_cache(tmp_path, moved.url) as cache:
+                await outcome(cache)
+                index.add("lamp", wheel("lamp", "3.0"))
+                assert await outcome(cache) == "page"
+                assert "3.0" in versions(cache)
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize("reply", [Reply(404), Reply(302, headers=ELSEWHERE)])
+def test_a_filtered_page_that_needed_a_login_stays_without_one(tmp_path, index, reply):
+    async def story():
+        async with page_cache(tmp_path, index.url_with("me", "token")) as cache:
+            fetched = await cache.client.fetch("lamp", None)
+            filtered = with_files(fetched.project, fetched.project.files[:1])
+            await store_page(cache.catalog, "lamp", replace(fetched, project=filtered), now=1)
+        index.answer_all(reply)
+        async with page_cache(tmp_path, index.url) as cache:
+            assert await outcome(cache) == "stored page"
+            assert not cache.catalog.tombstones("lamp")
+
+    asyncio.run(story())
+
+
 @pytest.mark.parametrize("refusal", [403, 404])
 def test_new_credentials_are_read_after_a_refusal(tmp_path, index, monkeypatch, refusal):
     netrc = tmp_path / "netrc"
@@ -182,6 +216,28 @@ def test_an_old_copy_does_not_bring_a_withdrawn_file_back(tmp_path, index, withd
             index.switches.serial += 2
             await outcome(cache)
             assert versions(cache) == ["1.0", "2.0"]
+
+    asyncio.run(story())
+
+
+@pytest.mark.parametrize("past_caches", ["page", "failure"])
+def test_nor_does_an_old_copy_without_a_serial(tmp_path, index, past_caches):
+    index.switches.serial = None
+    content_type, old_copy = index.page("lamp")
+    reloaded = Reply(500) if past_caches == "failure" else None
+
+    async def story():
+        async with page_cache(tmp_path, index.url) as cache:
+            await outcome(cache)
+            index.projects = {"lamp": [OLD]}
+            await outcome(cache)
+            index.script = lambda seen: (
+                reloaded
+                if "no-cache" in seen.headers["cache-control"]
+                else Reply(200, old_copy, content_type)
+            )
+            await outcome(cache)
+            assert versions(cache) == ["1.0"]
 
     asyncio.run(story())
 

@@ -52,7 +52,13 @@ from dpip.cache.pages.freshness import (
     decide,
     retry_after,
 )
-from dpip.cache.pages.older_pages import OlderPage, has_older_serial, may_be_older, refuse_if_older
+from dpip.cache.pages.older_pages import (
+    OlderPage,
+    has_older_serial,
+    lists_deleted_file,
+    may_be_older,
+    refuse_if_older,
+)
 from dpip.cache.pages.quarantines import contradicts_quarantine, last_quarantine
 from dpip.cache.pages.storing import store_page
 from dpip.cache.protocols import ONLY_FILES_AT, is_filtering
@@ -593,13 +599,14 @@ class PageCache:
         stored = self.last_answer(name, client)
         if stored is not None and fetched.project is not None:
             refuse_if_older(self.catalog, *stored, fetched.project)
-            if not lookup.is_reload and await asyncio.to_thread(
-                may_be_older, *stored, fetched, now
-            ):
-                # If this fails, the first answer counts: the files may well have been withdrawn.
+        if stored is not None and fetched.project is not None and not lookup.is_reload:
+            reload = replace(lookup, request=replace(lookup.request, freshness=Freshness.RELOADED))
+            # If asking again fails, whichever answer has withdrawn a file counts.
+            if lists_deleted_file(self.catalog, stored.record, fetched.project):
+                return await self._fetch_and_store(reload)
+            if await asyncio.to_thread(may_be_older, *stored, fetched, now):
                 with contextlib.suppress(UpstreamUnavailable, UpstreamInvalid):
-                    reload = replace(lookup.request, freshness=Freshness.RELOADED)
-                    return await self._fetch_and_store(replace(lookup, request=reload))
+                    return await self._fetch_and_store(reload)
         with _ignoring_disk_errors(name):
             await self._store(name, fetched, now, is_of_tool=client.is_tool)
         self._expiry.end(lookup.name, lookup.expiry)

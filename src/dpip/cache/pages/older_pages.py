@@ -15,7 +15,7 @@ from dpip.simple.model import with_files
 from dpip.simple.page import StepReason
 from dpip.simple.repository import UpstreamInvalid
 from dpip.store.catalog.deletions import is_young
-from dpip.store.catalog.tombstones import QUARANTINED
+from dpip.store.catalog.tombstones import QUARANTINED, Circumstance, Reason
 
 if TYPE_CHECKING:
     from dpip.simple.client import Fetched
@@ -71,6 +71,22 @@ def refuse_if_older(
         raise OlderPage(record.name, listed)
 
 
+def lists_deleted_file(catalog: Catalog, record: PageRecord, project: Project) -> bool:
+    """Return whether a page has a file that the index has deleted, and may be from before that."""
+    if _has_newer_serial(record, project):
+        return False
+    deleted = {
+        gone.filename
+        for gone in catalog.tombstones(record.name)
+        if gone.reason is Reason.DELETED and gone.circumstance is Circumstance.NONE
+    }
+    return bool(deleted) and any(file.filename in deleted for file in project.files)
+
+
+def _has_newer_serial(stored: PageRecord, project: Project) -> bool:
+    return stored.serial is not None and (project.last_serial or 0) > stored.serial
+
+
 def may_be_older(
     record: PageRecord, content: PageContent | None, fetched: Fetched, now: float
 ) -> bool:
@@ -78,7 +94,7 @@ def may_be_older(
     project = fetched.project
     if content is None or project is None or project.status == QUARANTINED:
         return False
-    if record.serial is not None and (project.last_serial or 0) > record.serial:
+    if _has_newer_serial(record, project):
         return False
     listed = {file.filename for file in project.files}.union(fetched.left_out)
     return any(

@@ -7,6 +7,7 @@ import dataclasses
 from typing import TYPE_CHECKING
 
 from dpip.cache.pages.quarantines import last_quarantine, update_quarantine
+from dpip.cache.stored_pages import note_login
 from dpip.simple.model import keep_yanked
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.records import PageRecord
@@ -55,6 +56,8 @@ async def store_page(
         await asyncio.to_thread(update_quarantine, catalog, record, project, fetched)
     # Filters and merges replace the project, and then the response no longer stands for it.
     response = fetched.response if project == fetched.decoded else None
+    if response is None and fetched.response is not None:
+        await note_login(catalog, fetched.index_url, name, fetched.response)
     reasons = removal_reasons(project, fetched.left_out)
     written = catalog.put_page(record, project, reasons, response, is_closed=fetched.is_closed)
     await asyncio.wrap_future(written)

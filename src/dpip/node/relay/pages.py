@@ -29,7 +29,7 @@ from dpip.node.relay.responses import (
     relayed_page,
     unchanged_response,
 )
-from dpip.simple.answers import IndexAnswer, Stored
+from dpip.simple.answers import IndexAnswer, Stored, names_archive
 from dpip.simple.client import judge_response, received
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
@@ -247,6 +247,8 @@ class RelayedPages:
                 request, refusal.response, address.name, is_stale=refusal.is_stale, error=refusal
             )
         except IndexFailure as failure:
+            if has_rules and names_archive(failure.response.body):
+                raise  # The tool may read it all the same, and would see the blocked releases.
             return relayed(request, failure.response, address.name)
         except (UpstreamInvalid, UpstreamUnavailable) as error:
             if has_rules:
@@ -254,11 +256,7 @@ class RelayedPages:
                 raise
             if isinstance(error, HostBusy) and request.context.is_own_command:
                 raise  # It waits, and asks the node again.
-            is_outage = isinstance(error, UpstreamUnavailable)
-            if is_outage:
-                # That needs no wait for a host which is known to be absent.
-                await client.health.fail_if_absent()
-            if is_outage and not await client.health.accepts_connections():
+            if isinstance(error, UpstreamUnavailable) and not await _is_reachable(client):
                 # The proxy would only wait for the same host again.
                 raise
             # The tool may be more patient than the node, or understand more.
@@ -404,6 +402,12 @@ class RelayedPages:
         if address.name == LINKS:
             return False
         return self._rules.concern(self._index_url(request, address), address.name)
+
+
+async def _is_reachable(client: ToolClient) -> bool:
+    """Return whether a host accepts connections. Raises at once if it is known to be absent."""
+    await client.health.fail_if_absent()
+    return await client.health.accepts_connections()
 
 
 def _response_of_host(client: ToolClient, page: Page, *, has_rules: bool) -> PageResponse | None:

@@ -24,7 +24,7 @@ from urllib.parse import quote, unquote, urljoin
 from starlette.responses import Response
 
 from dpip.base.handlers.requests import CROSS_SITE, resources
-from dpip.base.http.urls import REDIRECTS, decoded_location, location_of
+from dpip.base.http.urls import NOT_FOUND, REDIRECTS, decoded_location, location_of
 from dpip.base.pip.config import connection_settings
 from dpip.cache.pages.clients import IndexRefusal
 from dpip.ipc.relay_protocol import RelayContext
@@ -214,7 +214,7 @@ class PublicIndexes:
             if status in REDIRECTS and target and not refusal.response.has_credentials:
                 return self._redirect(request, target.replace(address.name, name), own)
             # Indexes on object stores, such as PyTorch's, answer 403 for the names that they lack.
-            if status in {403, 404}:
+            if status in {403, *NOT_FOUND}:
                 raise unknown from None
             raise UpstreamUnavailable(f"{address.url} returned {status}") from None
         # Only now, or strangers could use up the limit with paths that they make up.

@@ -27,7 +27,7 @@ from dpip.base.http.caching import FRESH_FOR, max_age
 from dpip.base.http.credentials import HOW_TO_AUTHENTICATE
 from dpip.base.http.errors import BadAnswer, HttpFailure, NotOffline
 from dpip.base.http.transport import Request
-from dpip.base.http.urls import NOT_STORED, index_root, without_credentials
+from dpip.base.http.urls import NOT_STORED, index_root, origin_of, without_credentials
 from dpip.base.pip.indexes import is_at_public_index, is_public_index
 from dpip.base.secrets.url_secrets import bare_url
 from dpip.base.threads.workers import in_parallel
@@ -304,19 +304,22 @@ class ProjectPages:
             received = response.receive(page_parser.MAX_PAGE) if response.status == 200 else b""
         with _PARSING:
             body = response.decode(received, page_parser.MAX_PAGE) if received else b""
+            stored, status = _stored(cached, index), response.status
+            if stored is Stored.PROTECTED_PAGE and _is_sent_on(bare, response):
+                status = 302
             facts = IndexResponse(
                 name,
                 bare,
-                response.status,
+                status,
                 body,
                 has_credentials=response.has_credentials,
                 is_conditional=cached is not None,
             )
-            answer = judge(facts, _stored(cached, index))
+            answer = judge(facts, stored)
             if answer is IndexAnswer.PAGE and response.status == 200:
                 fresh = _read(response, body, index, name, until=until, cached=cached)
         if answer is IndexAnswer.REFUSAL:
-            return _refusal(bare, response.status)
+            return _refusal(bare, status)
         if answer is IndexAnswer.UNUSABLE:
             if response.status == 200:
                 raise BadAnswer(f"{bare} {NOT_A_PAGE}")
@@ -389,6 +392,11 @@ def _stored(cached: CachedPage | None, index: str) -> Stored:
     # PyPI ignores credentials, such as the `default` entry of a netrc file.
     is_protected = cached.digest.endswith(_WITH_CREDENTIALS) and not is_public_index(index)
     return Stored.PROTECTED_PAGE if is_protected else Stored.OPEN_PAGE
+
+
+def _is_sent_on(url: str, response: Response) -> bool:
+    """Return whether a request has ended at another host, which has got no credentials."""
+    return not response.has_credentials and origin_of(response.url).host != origin_of(url).host
 
 
 def _refusal(url: str, status: int) -> UnavailableFact:

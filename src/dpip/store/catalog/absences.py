@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from dpip.simple.codecs import file_keys
 from dpip.store.catalog.cached_metadata import ROWS_AT_ONCE
-from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS
+from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS, UNVERIFIED
 from dpip.store.catalog.tombstones import Circumstance
 
 if TYPE_CHECKING:
@@ -56,14 +56,17 @@ def holds_in_outage(catalog: Catalog, name: str, index_urls: Collection[str]) ->
 
     `index_urls` are the keys under which the catalog has the pages of that index. Blocks.
     """
-    if any(_has_listed(catalog.for_index(url), name) for url in index_urls):
+    same = {url.removesuffix(UNVERIFIED) + end for url in index_urls for end in ("", UNVERIFIED)}
+    if any(_has_listed(catalog.for_index(url), name) for url in same):
         return False
-    others = {OWN_INDEX, PUBLIC_URLS, *catalog.indexes(name)}.difference(index_urls)
+    others = {OWN_INDEX, PUBLIC_URLS, *catalog.indexes(name)} - same
     return any(_has_file(catalog.for_index(url), name) for url in others)
 
 
 def _has_listed(catalog: Catalog, name: str) -> bool:
-    """Return whether the index that now answers for a project has deleted files of it."""
+    """Return whether the index that now answers for a project has a page of it, or has had one."""
+    if catalog.content(name) is not None:
+        return True
     return any(gone.circumstance is Circumstance.NONE for gone in catalog.tombstones(name))
 
 

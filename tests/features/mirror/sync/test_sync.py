@@ -244,12 +244,15 @@ def test_full_disk_stops_the_sync(follower: Follower, monkeypatch: pytest.Monkey
     assert follower.sync().done == 1
 
 
-def test_empty_project_list_deletes_nothing(follower: Follower) -> None:
+@pytest.mark.parametrize("has_other_project", [False, True])
+def test_a_list_without_any_mirrored_project_deletes_nothing(follower, has_other_project):
     follower.release("a", "1.0", 1)
-    follower.sync()
+    follower.sync({"allow": ["a*"]})
     follower.mirror.index.pages.clear()
+    if has_other_project:
+        follower.release("b", "1.0", 1)
     for _ in range(5):
-        assert follower.sync().failed == 1
+        assert follower.sync({"allow": ["a*"]}).failed == 1
         follower.mirror.clock.time += 100
     assert follower.listed("a")
     assert not coverage(follower.mirror.catalog).complete

@@ -116,7 +116,7 @@ async def queue_changes(
     now: float,
     recheck: float,
 ) -> bool:
-    """Make the projects due that a list shows to have changed; return whether it has any entry.
+    """Make the projects due that a list shows to have changed; return whether any is mirrored.
 
     For `recheck` see `SyncLimits`.
     """
@@ -129,8 +129,8 @@ async def queue_changes(
     try:
         entries, has_entries = [], False
         async for entry in projects:
-            has_entries = True
             if is_mirrored(entry.key):
+                has_entries = True
                 entries.append(entry)
             if len(entries) == CHUNK:
                 await loop.run_in_executor(thread, listed.add, entries)

@@ -40,6 +40,7 @@ from dpip.features.mirror.sync.plan import (
     selectable_projects,
 )
 from dpip.features.mirror.sync.queue import SyncQueue
+from dpip.simple.answers import LOGIN_HINT
 from dpip.simple.client import bypasses_caches, patiently
 from dpip.simple.repository import HostBusy, ProjectNotFound, UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -225,6 +226,8 @@ class Sync:
             if error.side == "ours":
                 raise
             problem = error.message
+            if error.hint == LOGIN_HINT:
+                problem += f" ({LOGIN_HINT}; if the project was deleted, add it to `deny`)"
         if problem:
             await self._note_failure(one, problem)
         else:
@@ -284,7 +287,7 @@ class Sync:
         """Remove a project that upstream does not have; return why it must be asked for again."""
         if is_stored and self._is_list_empty:
             # An index that has lost its data must not empty its mirror.
-            return "its page is missing, and upstream lists no project at all"
+            return "its page is missing, and upstream lists no project of this mirror"
         # Upstream caches its list and its pages apart, so they can contradict each other for a
         # while. One 404 must not delete a project from the mirror.
         # Without a serial, the name may come from the rules alone, and be a typo.
