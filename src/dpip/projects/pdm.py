@@ -51,10 +51,7 @@ class _Pdm(ProjectTool):
     install_command = ("install", "--group=:all")
     upgrade_command = "pdm update --no-sync"
     package_switch = "distribution"
-    keys_that_fetch_more = (
-        *(("plugins",), ("options",)),
-        *(("scripts", "pre_install"), ("scripts", "post_install")),
-    )
+    keys_that_fetch_more = (("options",), ("scripts", "pre_install"), ("scripts", "post_install"))
     keys_with_groups = ("dev-dependencies",)
 
     def is_configured_in(self, folder: Path, pyproject: Table) -> bool:

@@ -71,6 +71,12 @@ def test_an_example_does_not_fail_its_project(machine: Machine) -> None:
     assert "3 projects: 2 stored, 1 missing" in machine.dpip("prefetch", code=1).stdout
 
 
+def test_the_lock_file_of_an_example_does_not_stand_for_the_project(machine: Machine) -> None:
+    lock = 'version = 1\n[[package]]\nname = "shop"\nsource = { virtual = ".." }'
+    write(machine, {"pyproject.toml": f'{SHOP}dependencies = ["rug"]', "example/uv.lock": lock})
+    assert "rug-1.0-py3-none-any.whl" in machine.json("prefetch")["files"]
+
+
 def test_a_member_decides_like_its_workspace(machine: Machine) -> None:
     root = f'{SHOP}dependencies = ["lamp"]\n[tool.uv.workspace]\nmembers = ["api"]'
     member = SHOP.replace("shop", "api") + 'dependencies = ["nowhere"]'

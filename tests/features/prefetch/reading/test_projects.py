@@ -537,6 +537,7 @@ FLAT = "[[tool.uv.index]]\nurl = 'https://links.example/'\nformat = 'flat'\n"
         (LOCKED | {".python-version": "pypy3.10"}, "", "chosen for CPython"),
         (LOCKED | OLD_VENV, "", ""),
         (HASHED | {"pyproject.toml": OF_PDM}, "", ""),
+        (HASHED | {"pyproject.toml": f"{OF_PDM}\n[tool.pdm]\nplugins = ['a']"}, "", ""),
         (HASHED | {"pyproject.toml": f"{OF_PDM}\nnew = []"}, "", "changed since it was locked"),
         (HASHED | {"pyproject.toml": f"{OF_PDM}\n[tool.pdm.workspace]\nmembers = ['a']"}, "", ""),
         ({"pyproject.toml": APP + FLAT}, "", "a newer version on an index wins"),

@@ -133,7 +133,7 @@ def read_projects(
     usual = {each.target.python: each.python_from for each in by_minor.values()}
     for requirement in dict.fromkeys(request.requirements):
         tasks += _tasks_of(_project_of_argument(requirement), request, usual, pythons, remote)
-    tasks = mark_incidental(_without_covered_projects(tasks), request.places)
+    tasks = mark_incidental(_without_covered_projects(tasks, request.places), request.places)
     if request.selection:
         tasks = apply_selection(tasks, request.selection)
     _note_projects_of_pip([task for task in tasks if not task.is_incidental])
@@ -228,7 +228,9 @@ def _about_python(project: LocalProject, target: Target, pythons: Pythons) -> Co
     return Concern(ConcernKind.NO_PYTHON, f"Python {python} is not installed")
 
 
-def _without_covered_projects(tasks: Sequence[InstallTask]) -> list[InstallTask]:
+def _without_covered_projects(
+    tasks: Sequence[InstallTask], places: Sequence[Path]
+) -> list[InstallTask]:
     """Leave out the found projects that a lock file has, or that need a file's local packages.
 
     Resolved alone, such a project would ask an index for those, and might get a stranger's.
@@ -238,12 +240,18 @@ def _without_covered_projects(tasks: Sequence[InstallTask]) -> list[InstallTask]
         for folder in task.built_folders | task.locked_folders:
             installing.setdefault(folder, []).append(task)
     left_out: dict[LocalProject, LocalProject] = {}
+    named_folders = {place.resolve() for place in places}
     for task in tasks:
         if task.project.is_named or not is_project(task.project.path):
             continue
         folder = task.project.folder.resolve()
         for other in installing.get(folder, ()):
-            is_covered = folder in other.locked_folders or _depends_on(task, other)
+            # The lock file of an example has the user's project, but not its groups and extras.
+            is_example = (
+                folder in named_folders and folder in other.project.folder.resolve().parents
+            )
+            is_locked = folder in other.locked_folders and not is_example
+            is_covered = is_locked or _depends_on(task, other)
             if is_covered and other.project not in left_out:
                 left_out.setdefault(task.project, other.project)
     for project, whole in left_out.items():
