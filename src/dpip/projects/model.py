@@ -176,7 +176,7 @@ def indexes_in(text: str, tool: str = "") -> list[NamedIndex]:
     return [NamedIndex(url, tool) for url in re.findall(_URL, text)]
 
 
-class Selection(NamedTuple):
+class PartSelection(NamedTuple):
     """The options with which a user chooses parts of a project. All names are normalized."""
 
     no_dev: bool = False
@@ -306,7 +306,7 @@ class ProjectTool:
         is_all = settings["default-groups"] == "all"
         return groups if is_all else list(map(str, array(settings, "default-groups")))
 
-    def selecting_options(self, selection: Selection, groups: Collection[str]) -> list[str]:
+    def selecting_options(self, selection: PartSelection, groups: Collection[str]) -> list[str]:
         """Return the options of the tool's install command. `groups` are those that it installs."""
         return selection.options()
 

@@ -19,8 +19,8 @@ from dpip.base.http.urls import index_root
 from dpip.projects.model import (
     Indexes,
     NamedIndex,
+    PartSelection,
     ProjectTool,
-    Selection,
     repeated,
 )
 from dpip.tools.files import (
@@ -146,7 +146,7 @@ class _Pdm(ProjectTool):
     def default_groups(self, pyproject: Table, groups: list[str]) -> list[str]:
         return groups
 
-    def selecting_options(self, selection: Selection, groups: Collection[str]) -> list[str]:
+    def selecting_options(self, selection: PartSelection, groups: Collection[str]) -> list[str]:
         # pdm's `--without` would turn all extras on, and so the groups are named one by one.
         named = repeated("--group", (*sorted(groups), *selection.extras))
         return named if groups else ["--prod", *named]

@@ -16,8 +16,8 @@ from dpip.projects.model import (
     RELEASE_AGE,
     Indexes,
     NamedIndex,
+    PartSelection,
     ProjectTool,
-    Selection,
     login_in,
     name_in_variables,
     repeated,
@@ -129,7 +129,7 @@ class _Poetry(ProjectTool):
         settings = table(pyproject, "tool", "poetry", "group")
         return [x for x in self.groups(pyproject) if not table(settings, x).get("optional")]
 
-    def selecting_options(self, selection: Selection, groups: Collection[str]) -> list[str]:
+    def selecting_options(self, selection: PartSelection, groups: Collection[str]) -> list[str]:
         omitted = [*([DEV_GROUP] if selection.no_dev else []), *selection.no_groups]
         words = repeated("--with", selection.groups) + repeated("--without", omitted)
         return words + repeated("--extras", selection.extras)

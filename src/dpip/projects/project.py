@@ -44,8 +44,8 @@ if TYPE_CHECKING:
 
     from dpip.projects.model import (
         Indexes,
+        PartSelection,
         ProjectTool,
-        Selection,
     )
     from dpip.resolver.markers.environment import Target
     from dpip.tools import Tool
@@ -90,7 +90,7 @@ class UserProject:
         target: Target | None = None,
         pip: Inputs | None = None,
         members: Sequence[str] = (),
-        selection: Selection | None = None,
+        selection: PartSelection | None = None,
     ) -> None:
         self.path = path
         self.files = files or ProjectFiles()

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
-from dpip.projects.model import DEV_GROUP, Selection
+from dpip.projects.model import DEV_GROUP, PartSelection
 from dpip.projects.reader import dependencies_of
 from dpip.projects.setuptools_files import DynamicProject
 from dpip.projects.workspace import UV
@@ -24,13 +24,13 @@ if TYPE_CHECKING:
 
 
 class Choice(NamedTuple):
-    """What a `Selection` means for one project. All names are normalized."""
+    """What a `PartSelection` means for one project. All names are normalized."""
 
-    selection: Selection
+    selection: PartSelection
     """The user's options, without the names that the project lacks."""
     parts: Parts
     """What gets installed, with the groups that the tool takes by default."""
-    offered: Selection
+    offered: PartSelection
     """All groups, extras and members that the user could have named."""
 
     @property
@@ -41,7 +41,7 @@ class Choice(NamedTuple):
 
 
 def choose(
-    selection: Selection,
+    selection: PartSelection,
     tool: ProjectTool,
     project: ProjectFolder,
     members: Mapping[str, ProjectFolder],
@@ -72,7 +72,7 @@ def choose(
         # A member does not get the root's `dev` unless somebody asks for that.
         defaults.intersection_update(map(normalize, tool.groups(current.document.data)))
     omitted = {*selection.no_groups, *([DEV_GROUP] if selection.no_dev else [])}
-    known = Selection(
+    known = PartSelection(
         no_dev=selection.no_dev and DEV_GROUP in groups,
         groups=tuple(name for name in selection.groups if name in groups),
         no_groups=tuple(name for name in selection.no_groups if name in groups),
@@ -80,7 +80,7 @@ def choose(
         packages=packages,
     )
     chosen_groups = groups.intersection([*defaults, *known.groups]) - omitted
-    offered = Selection(
+    offered = PartSelection(
         groups=tuple(sorted(groups)), extras=tuple(sorted(extras)), packages=tuple(members)
     )
     return Choice(

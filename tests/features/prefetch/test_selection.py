@@ -11,7 +11,7 @@ from tests.lib import programs
 from tests.lib.wheels import wheel
 
 from dpip.features.prefetch.reading.tasks import PrefetchRequest, read_projects
-from dpip.projects.model import Selection
+from dpip.projects.model import PartSelection
 
 if TYPE_CHECKING:
     from tests.lib.fixture_index import FixtureIndex
@@ -55,42 +55,45 @@ dev = ["shop[old]"]
 [tool.uv]
 conflicts = [[{ extra = "old" }, { extra = "new" }]]
 """
-NO_DEV, DOCS = Selection(no_dev=True), Selection(groups=("docs",))
+NO_DEV, DOCS = PartSelection(no_dev=True), PartSelection(groups=("docs",))
 OF_SHOP = [
     NO_DEV,
     DOCS,
-    Selection(no_groups=("docs",)),
-    Selection(extras=("soft-floor",)),
-    Selection(no_groups=("dev", "docs"), groups=("docs",), extras=("soft-floor",)),
+    PartSelection(no_groups=("docs",)),
+    PartSelection(extras=("soft-floor",)),
+    PartSelection(no_groups=("dev", "docs"), groups=("docs",), extras=("soft-floor",)),
 ]
 OF_API = [
-    Selection(packages=("api",)),
-    Selection(packages=("api",), no_dev=True, extras=("seats",), groups=("lint",)),
-    Selection(packages=("api",), groups=("docs",)),
+    PartSelection(packages=("api",)),
+    PartSelection(packages=("api",), no_dev=True, extras=("seats",), groups=("lint",)),
+    PartSelection(packages=("api",), groups=("docs",)),
 ]
 PROJECTS = {
     "uv": (SHOP, OF_SHOP),
     "uv with all groups": (f'{SHOP}[tool.uv]\ndefault-groups = "all"', OF_SHOP),
-    "uv workspace": (SHOP + WORKSPACE, [*OF_SHOP, *OF_API, Selection(packages=("api", "shop"))]),
+    "uv workspace": (
+        SHOP + WORKSPACE,
+        [*OF_SHOP, *OF_API, PartSelection(packages=("api", "shop"))],
+    ),
     "uv workspace with defaults": (
         f'{SHOP}{WORKSPACE}[tool.uv]\ndefault-groups = ["docs"]',
-        [*OF_API, Selection(packages=("api", "shop"))],
+        [*OF_API, PartSelection(packages=("api", "shop"))],
     ),
     "uv workspace without a project": (
         f'[dependency-groups]\ndev = ["desk"]\ndocs = ["chair"]\n{WORKSPACE}',
-        [NO_DEV, DOCS, Selection(extras=("seats",), groups=("lint",)), *OF_API],
+        [NO_DEV, DOCS, PartSelection(extras=("seats",), groups=("lint",)), *OF_API],
     ),
     "uv workspace whose member has no group": (
         SHOP + WORKSPACE.replace("api", "plain"),
-        [Selection(packages=("api",))],
+        [PartSelection(packages=("api",))],
     ),
     "uv workspace in which only the root has groups": (
         '[dependency-groups]\ndev = ["desk"]\n' + WORKSPACE.replace("api", "plain"),
-        [Selection(packages=("api",)), Selection(extras=("seats",))],
+        [PartSelection(packages=("api",)), PartSelection(extras=("seats",))],
     ),
     "uv with conflicts": (
         CONFLICTS,
-        [NO_DEV, Selection(groups=("dev",)), Selection(no_dev=True, extras=("new",))],
+        [NO_DEV, PartSelection(groups=("dev",)), PartSelection(no_dev=True, extras=("new",))],
     ),
     "poetry": (f"{SHOP}[tool.poetry]\npackage-mode = false", OF_SHOP),
     "poetry with an optional group": (
@@ -190,7 +193,7 @@ def test_a_file_without_groups_is_taken_whole(machine: Machine) -> None:
 
 def test_the_parts_of_a_package_without_a_lock_file(machine: Machine) -> None:
     machine.write({"pyproject.toml": f"{SHOP}[build-system]\nrequires = []"})
-    selection = Selection(extras=("soft-floor",))
+    selection = PartSelection(extras=("soft-floor",))
     [task] = read_projects(PrefetchRequest([machine.project], selection=selection), {}).tasks
     assert task.needs.requirements
     given = task.needs.requirements.everything.requirements

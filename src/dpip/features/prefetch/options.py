@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dpip.projects.model import Selection
+from dpip.projects.model import PartSelection
 from dpip.simple.names import normalize
 
 if TYPE_CHECKING:
@@ -35,9 +35,9 @@ def add_selection(parser: argparse.ArgumentParser) -> None:
         )
 
 
-def selection_of(args: argparse.Namespace) -> Selection | None:
+def selection_of(args: argparse.Namespace) -> PartSelection | None:
     """Return what the user has chosen; None for everything."""
     lists = (args.group, args.no_group, args.extra, args.package)
     groups, no_groups, extras, packages = (tuple(sorted(set(names))) for names in lists)
-    selection = Selection(args.no_dev, groups, no_groups, extras, packages)
+    selection = PartSelection(args.no_dev, groups, no_groups, extras, packages)
     return selection if any(selection) else None

@@ -13,6 +13,7 @@ from tests.lib.wheels import wheel
 
 from dpip import projects
 from dpip.base.errors import UsageError
+from dpip.base.http.credentials import Login
 from dpip.base.http.urls import index_root
 from dpip.base.pip.indexes import public_index
 from dpip.features.prefetch.reading import search
@@ -605,7 +606,7 @@ def test_a_project_does_not_get_the_password_of_the_users_index(
             f'[[index]]\nname = "{name}"\nurl = "https://{host}.example"',
         )
     [task] = read([tmp_path / "clone"])
-    assert task.needs.credentials == {"https://company.example/": ("", "s3cret")}
+    assert task.needs.credentials == {"https://company.example/": Login("", "s3cret")}
 
 
 def test_a_password_in_a_variable_is_only_for_the_chosen_project(
@@ -618,7 +619,7 @@ def test_a_password_in_a_variable_is_only_for_the_chosen_project(
         write(folder / "requirements.txt", "demo")
         write(folder / "uv.toml", f'[[index]]\nname = "my-index"\nurl = "https://{host}.example"')
     credentials = [task.needs.credentials for task in read([tmp_path])]
-    assert credentials == 2 * [{"https://company.example/": ("", "s3cret")}]
+    assert credentials == 2 * [{"https://company.example/": Login("", "s3cret")}]
 
 
 def test_a_folder_of_pythons_that_cannot_be_read_has_none(tmp_path: Path) -> None:

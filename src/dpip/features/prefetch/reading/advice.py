@@ -13,7 +13,7 @@ from dpip.projects.uv import script_of
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from dpip.projects.model import Selection
+    from dpip.projects.model import PartSelection
 
 
 def advice_to_lock(path: Path) -> str:
@@ -39,7 +39,7 @@ def build_command(
     places: Sequence[Path],
     pythons: Iterable[str] = (),
     requirements: Iterable[str] = (),
-    selection: Selection | None = None,
+    selection: PartSelection | None = None,
 ) -> str:
     """Return the command line that tries to install some projects, and values of `--with`."""
     words = ["dpip", "prefetch", "--build"]

@@ -15,7 +15,7 @@ from dpip.features.prefetch.reading.advice import build_command
 from dpip.features.prefetch.reading.pythons import minor
 from dpip.features.prefetch.recordings import digest_of
 from dpip.projects.lookup import tool_of
-from dpip.projects.model import Indexes, Selection, index_roots
+from dpip.projects.model import Indexes, PartSelection, index_roots
 from dpip.projects.without_builds import Lock
 from dpip.resolver import ResolveRequest
 from dpip.resolver.inputs import FormatControl, ReleaseControl
@@ -53,7 +53,7 @@ class LocalProject:
     """Whether `path` is a folder, which stands for the commands that were recorded in it."""
     members: tuple[str, ...] = ()
     """If this is the uv.lock of a workspace, and only some members were asked for: their names."""
-    selection: Selection | None = None
+    selection: PartSelection | None = None
     """The groups, extras and members that the user wants; None for all."""
 
     @property

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.features.prefetch.reading.needs import InstallTask
-    from dpip.projects.model import Selection
+    from dpip.projects.model import PartSelection
 
 
 def mark_incidental(tasks: Sequence[InstallTask], places: Sequence[Path]) -> list[InstallTask]:
@@ -73,7 +73,7 @@ def _has_dependencies(task: InstallTask) -> bool:
     )
 
 
-def apply_selection(tasks: Sequence[InstallTask], selection: Selection) -> list[InstallTask]:
+def apply_selection(tasks: Sequence[InstallTask], selection: PartSelection) -> list[InstallTask]:
     """Return the tasks that `--package` leaves. Raises UsageError for an unknown name."""
     if not any(_is_unreadable(task) for task in tasks if not task.is_incidental):
         _check_names(tasks, selection)
@@ -106,7 +106,7 @@ def _is_unreadable(task: InstallTask) -> bool:
     return has_failed and (is_lock(path.name) or is_project(path))
 
 
-def _check_names(tasks: Sequence[InstallTask], selection: Selection) -> None:
+def _check_names(tasks: Sequence[InstallTask], selection: PartSelection) -> None:
     choices = [task.needs.choice for task in tasks if task.needs.choice]
     # Any project can be chosen as a package. Only then do its groups and extras count.
     packages = {name for choice in choices for name in choice.offered.packages}

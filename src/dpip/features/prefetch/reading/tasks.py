@@ -53,7 +53,7 @@ if TYPE_CHECKING:
     from dpip.base.http.credentials import Login
     from dpip.features.prefetch.reading.unread import UnreadFile
     from dpip.features.prefetch.recordings import Recording
-    from dpip.projects.model import Selection
+    from dpip.projects.model import PartSelection
     from dpip.resolver.markers.environment import Target
 
     Recordings = Mapping[Path, Sequence[Recording]]
@@ -75,7 +75,7 @@ class PrefetchRequest:
     requirements: Sequence[str] = ()
     """The values of `--with`. Each is resolved by itself, for the Pythons of the projects."""
     excluded: frozenset[str] = frozenset()
-    selection: Selection | None = None
+    selection: PartSelection | None = None
 
     def machines(self, usual_pythons: Mapping[str, str]) -> Iterator[Machines]:
         """Yield each Python on each platform. Raises UsageError.
@@ -225,7 +225,8 @@ def _about_python(project: LocalProject, target: Target, pythons: Pythons) -> Co
     if pythons.is_installed(target.python, project.path, tool):
         return None
     python = without_stand_ins(target.python, target)
-    return Concern(ConcernKind.NO_PYTHON, f"Python {python} is not installed")
+    remedy = f"run `uv python install {python}` while you are connected" if tool is UV else ""
+    return Concern(ConcernKind.NO_PYTHON, f"Python {python} is not installed", remedy)
 
 
 def _without_covered_projects(
