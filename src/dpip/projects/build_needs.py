@@ -43,7 +43,7 @@ BUILD_FILES = (
 )
 KNOWN_BACKENDS = frozenset({"flit_core", "hatchling", "pdm", "poetry", "setuptools", "uv_build"})
 KNOWN_REQUIREMENTS = frozenset(
-    {"flit-core", "hatchling", "pdm-backend", "poetry-core", "setuptools", "uv-build"}
+    {"flit-core", "hatchling", "pdm-backend", "poetry", "poetry-core", "setuptools", "uv-build"}
     | {"cffi", "cython", "editables", "packaging", "pbr", "tomli", "wheel"}
     | {"hatch-fancy-pypi-readme", "hatch-vcs", "setuptools-scm"}
 )

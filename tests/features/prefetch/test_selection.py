@@ -185,9 +185,12 @@ def test_uv_checks_an_archive_by_url_in_a_group_that_is_left_out(
     machine.dpip("run", "--", uv, "sync", "--locked", "--no-dev", "--no-cache")
 
 
-def test_a_file_without_groups_is_taken_whole(machine: Machine) -> None:
-    machine.write({"requirements-dev.txt": "desk"})
+def test_a_note_names_what_no_dev_does_not_leave_out(machine: Machine) -> None:
+    project = f'{SHOP}[tool.uv]\ndefault-groups = "all"'
+    machine.write({"requirements-dev.txt": "desk", "pyproject.toml": project})
+    machine.call(programs.require("uv"), "lock")
     done = machine.dpip("prefetch", "--no-dev")
+    assert "still go along: docs;" in done.stderr
     assert "--no-dev does not apply to requirements-dev.txt" in done.stderr
 
 

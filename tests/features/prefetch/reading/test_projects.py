@@ -448,6 +448,8 @@ def backend(name: str, *requires: str) -> str:
         ("setup.py", "dist.fetch_build_eggs(['a'])\nsetup()", "wheel", "the code in setup.py"),
         ("setup.py", "from helper import setup\nsetup()", "wheel", "the code in setup.py"),
         ("pyproject.toml", backend("maturin", "maturin"), "maturin", "the backend maturin"),
+        ("pyproject.toml", backend("poetry.masonry.api", "poetry"), "poetry", ""),
+        ("pyproject.toml", backend("flit_core.buildapi", "flit_core", "oil"), "oil", ""),
         ("pyproject.toml", backend("flit_core.buildapi", "flit_core"), "flit-core", ""),
         (
             "pyproject.toml",

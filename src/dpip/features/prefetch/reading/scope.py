@@ -85,14 +85,25 @@ def apply_selection(tasks: Sequence[InstallTask], selection: PartSelection) -> l
             for task in tasks
             if _has_named_package(task) or task.project.is_named or _is_unreadable(task)
         ]
-    whole = (task.project for task in kept if not (task.needs.choice or task.is_incidental))
-    unreadable = {task.project for task in kept if _is_unreadable(task)}
-    if paths := sorted({str(x) for x in whole if not x.requirement and x not in unreadable}):
+    _mention_unaffected([task for task in kept if not task.is_incidental], selection)
+    return kept
+
+
+def _mention_unaffected(tasks: Sequence[InstallTask], selection: PartSelection) -> None:
+    """Name the files and the groups that go along, although the user may not expect that."""
+    choices = [task.needs.choice for task in tasks if task.needs.choice]
+    groups = {name for choice in choices for name in choice.parts.groups} - set(selection.groups)
+    if selection.no_dev and groups:
+        sys.stderr.write(
+            f"note: these default groups still go along: {printable(short_list(sorted(groups)))};"
+            " --no-group NAME leaves one out\n"
+        )
+    whole = (task.project for task in tasks if not (task.needs.choice or _is_unreadable(task)))
+    if paths := sorted({str(project) for project in whole if not project.requirement}):
         sys.stderr.write(
             f"note: {printable(' '.join(selection.options()))} does not apply to"
             f" {printable(short_list(paths))}; to leave out a file, name the others as arguments\n"
         )
-    return kept
 
 
 def _has_named_package(task: InstallTask) -> bool:
