@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pip
 import pytest
-from tests.features.prefetch.prefetching import BACKEND, add_source, prefetch, requirements
+from tests.features.prefetch.prefetching import BACKEND, PYTHON, add_source, prefetch, requirements
 from tests.features.prefetch.several_indexes import Indexes
 from tests.lib import programs
 from tests.lib.nodes import dpip
@@ -52,7 +52,8 @@ def test_only_a_current_trial_says_that_a_project_installs_offline(indexes: Inde
 
     indexes.write({"requirements.txt": "desk"})
     assert "installs offline" not in said()
-    assert said("--build").endswith("\n1 project: 1 stored; 1 installs offline\n")
+    last_line = f"1 project: 1 stored for offline use with Python {PYTHON}; 1 installs offline"
+    assert said("--build").splitlines()[-1] == last_line
     assert "it installs offline with `pip install -r requirements.txt`" in said("--check")
     indexes.write({"requirements.txt": "desk>1"})
     assert "installs offline" not in said("--check")
