@@ -19,6 +19,8 @@ PROJECTS = {
     "untuned": "wagtail celery sentry-sdk gunicorn",
 }
 _PIP = ".venv/bin/python -m pip"
+_COMPILED_BY_USE = frozenset({"_distutils_hack", "pip"})
+"""A .pth file imports the one at each start of Python, and dpip asks the other for its settings."""
 _REQUIREMENTS = "-r requirements.in"
 
 
@@ -87,6 +89,6 @@ def result_in(folder: Path) -> frozenset[str]:
     found.update(path.name for path in folder.glob("downloads/*"))
     (site,) = folder.glob(".venv/lib/*/site-packages")
     found.update(path.name for path in site.glob("*.dist-info"))
-    # Any start of the environment's Python compiles what .pth files import, as `_distutils_hack`.
-    found.update(str(path.relative_to(site)) for path in site.glob("[!_]*/**/__pycache__/*.pyc"))
+    compiled = (path.relative_to(site) for path in site.glob("*/**/__pycache__/*.pyc"))
+    found.update(str(path) for path in compiled if path.parts[0] not in _COMPILED_BY_USE)
     return frozenset(found)
