@@ -20,6 +20,7 @@ from dpip.store.catalog import catalog as catalog_module
 from dpip.store.catalog import page_values
 from dpip.store.catalog.arrivals import FIRST_STORED
 from dpip.store.catalog.catalog import Catalog
+from dpip.store.catalog.coverage import listed_totals
 from dpip.store.catalog.excerpts import read_excerpts, write_excerpts
 from dpip.store.catalog.file_records import OWN_INDEX, to_records
 from dpip.store.catalog.page_index import PageIndex
@@ -160,7 +161,7 @@ def test_response_is_stored_byte_for_byte_and_gains_the_hash_of_a_download(
         ArchiveRecord(key(1), file.filename, 9, None, "upstream", 1.0), file
     ).result()
     assert [(each.key, each.size) for each in catalog.files("a")] == [(key(1), 9)]
-    assert catalog.coverage() == (1, 9, 1, 9)
+    assert listed_totals(catalog) == (1, 9, 1, 9)
     content = catalog.content("a")
     assert content is not None
     assert content.response == response

@@ -43,6 +43,7 @@ from dpip.features.mirror.sync.sync import SyncLimits
 from dpip.features.mirror.sync_node import node_for_sync
 from dpip.features.published.own_index import head_status, mirror_key
 from dpip.home import Home, prepare
+from dpip.store.catalog.coverage import missing_files
 from dpip.store.catalog.tombstones import Reason
 from dpip.store.databases import Databases
 
@@ -338,7 +339,7 @@ def _status(config: Settings, *, as_json: bool) -> int:
         catalog = databases.catalog
         covered = mirror.status(configured, catalog)
         failing = queue.SyncQueue(catalog).failing(SHOWN)
-        missing = catalog.missing_files(SHOWN)
+        missing = missing_files(catalog, SHOWN)
     answer = _answer(covered) | {
         "failing_projects": [
             {"name": one.name, "failures": one.failures, "problem": one.problem} for one in failing

@@ -583,26 +583,6 @@ class Catalog:
         row = self._one("SELECT value FROM totals WHERE key='additions'")
         return int(row[0]) if row else 0
 
-    def coverage(self) -> tuple[int, int, int, int]:
-        """Return number and size of the listed files, and of those that are stored."""
-        ((files, size, stored, stored_size),) = self.read(
-            "SELECT count(*), total(coalesce(archives.size, listings.size)), count(sha256),"
-            f" total(archives.size) FROM {_WITH_ARCHIVES}",
-            self.index_url,
-        )
-        return files, int(size), stored, int(stored_size)
-
-    def missing_files(self, limit: int) -> list[FileRecord]:
-        """Return up to `limit` listed files that are not stored."""
-        query = f"SELECT DISTINCT name FROM {_WITH_ARCHIVES} AND sha256 IS NULL LIMIT ?"
-        missing: list[FileRecord] = []
-        for (name,) in sorted(self.read(query, self.index_url, limit)):
-            if len(missing) < limit:
-                files = self.files(name)
-                stored = self.stored_keys(file.key for file in files)
-                missing += [file for file in files if file.key not in stored]
-        return missing[:limit]
-
     def stored_keys(self, keys: Iterable[str]) -> set[str]:
         """Return those of the file keys whose archives are stored."""
         rows = self.read(
@@ -792,14 +772,6 @@ SELECT index_url FROM pages WHERE name=? AND index_url!=''
 UNION SELECT index_url FROM tombstones WHERE index_url>'' AND project=?
 """
 _LISTING = "SELECT name FROM listings JOIN pages ON id=page WHERE prefix=? AND +index_url=?"
-_WITH_ARCHIVES = f"""
-listings CROSS JOIN pages ON id=page LEFT JOIN archives
-  ON sha256 BETWEEN printf('%0{PREFIX_LENGTH}x', prefix) AND printf('%0{PREFIX_LENGTH}xg', prefix)
-WHERE index_url=? AND EXISTS (
-  SELECT 1 FROM projects
-  WHERE index_url=pages.index_url AND name=pages.name AND source='{DEFAULT_SOURCE}')
-"""
-"""The listed files, without those of projects that have a source of their own."""
 _PUT_METADATA = "REPLACE INTO metadata VALUES (?,?,?)"
 
 

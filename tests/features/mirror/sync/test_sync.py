@@ -23,6 +23,7 @@ from dpip.features.mirror.sync.sync import Sync
 from dpip.simple.model import Project
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 from dpip.store.catalog.catalog import Catalog
+from dpip.store.catalog.coverage import missing_files
 from dpip.store.catalog.records import PageRecord
 
 
@@ -226,7 +227,7 @@ def test_missing_file_is_reported(follower: Follower) -> None:
     follower.release("a", "1.0", 1)
     follower.mirror.index.files.clear()
     assert follower.sync().failed == 1
-    [lacking] = follower.mirror.catalog.missing_files(9)
+    [lacking] = missing_files(follower.mirror.catalog, 9)
     assert lacking.filename == "a-1.0-py3-none-any.whl"
     assert lacking.filename in follower.worklist.failing(9)[0].problem
 

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dpip.features.mirror.sync.due import FollowedProject, SyncItem
+from dpip.store.catalog.coverage import listed_totals
 
 if TYPE_CHECKING:
     import sqlite3
@@ -155,7 +156,7 @@ class Coverage:
 def coverage(catalog: Catalog) -> Coverage:
     """Count the mirrored projects, and the listed and stored files."""
     counts = SyncQueue(catalog).counts()
-    files, size, stored, stored_size = catalog.coverage()
+    files, size, stored, stored_size = listed_totals(catalog)
     gone = catalog.read(
         "SELECT reason, count(*) FROM tombstones WHERE index_url='' GROUP BY reason ORDER BY reason"
     )
