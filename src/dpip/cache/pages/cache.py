@@ -39,7 +39,7 @@ import contextlib
 import logging
 import time
 from dataclasses import dataclass, replace
-from functools import cached_property, partial
+from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DpipError
@@ -60,6 +60,7 @@ from dpip.cache.pages.older_pages import (
     refuse_if_older,
 )
 from dpip.cache.pages.quarantines import contradicts_quarantine, last_quarantine
+from dpip.cache.pages.received import ReceivedContent
 from dpip.cache.pages.storing import store_page
 from dpip.cache.protocols import ONLY_FILES_AT, is_filtering
 from dpip.simple.answers import IndexAnswer, IndexResponse, Stored, judge
@@ -571,7 +572,7 @@ class PageCache:
     async def _store_response(self, lookup: _Lookup, response: PageResponse, now: float) -> Page:
         """Store the undecoded response that a tool's client has got, unless it is no page."""
         name, client = lookup.name, lookup.client
-        received = _ReceivedContent(name, response, self.catalog)
+        received = ReceivedContent(name, response, self.catalog)
         page = Page(name, received, self.catalog.index_url)
         if not client.may_store(response):
             return page
@@ -613,7 +614,7 @@ class PageCache:
         # The page is read back, because storing it adds what the catalog already knew.
         content, response = self.catalog.content(name), fetched.response
         if response is not None and was_overwritten(content, client, response):
-            content = _ReceivedContent(name, response, self.catalog)
+            content = ReceivedContent(name, response, self.catalog)
         if content is None:
             raise ProjectNotFound(f"the index has no project {name!r}", project=name)
         page = Page(name, content, self.catalog.index_url)
@@ -754,24 +755,6 @@ class PageCache:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-
-
-class _ReceivedContent:
-    """The `PageContent` of a response that is not in the catalog, or not yet."""
-
-    def __init__(self, name: str, response: PageResponse, catalog: Catalog) -> None:
-        self._name = name
-        self._catalog = catalog
-        self.response = self.head = response
-        self.version = object()
-        self.size = len(response.body)
-
-    @cached_property
-    def project(self) -> Project:
-        return self._catalog.with_known_facts(self.response.decode(self._name))
-
-    def forget_decoded(self) -> None:
-        """Keep `project` in memory: all requests that have waited for this response share it."""
 
 
 def _is_definite_refusal(lookup: _Lookup, error: DpipError) -> bool:
