@@ -10,6 +10,7 @@ It has no pip, so it needs no `ensurepip`, which Debian ships separately.
 from __future__ import annotations
 
 import contextlib
+import csv
 import json
 import os
 import shutil
@@ -96,6 +97,7 @@ def _install(archive: str, lock: dict[str, Any], entry: dict[str, Any], environm
                 packed.extract(f"{MAIN}/{entry['program']['file']}", tree)
         command = _command(entry["program"], tree, layout, python, scripts)
         (tree / places.COMMAND).write_text("\n".join(command), "utf-8")
+        _check_whole(tree, layout, python, len(files))
         _publish(tree, environment)
     except (OSError, ValueError) as error:  # ValueError: `venv` refuses some paths
         raise cannot_write(environment, error) from None
@@ -155,6 +157,18 @@ def _command(
     if not (tree / script).exists():
         script = script.with_name(f"{script.name}.exe")
     return [python, str(script)] if tree / script in python_scripts else [str(script)]
+
+
+def _check_whole(tree: Path, layout: wheel_install.Layout, python: str, wheels: int) -> None:
+    """Raise CannotStart if somebody has deleted files of a new environment, as a cleaner does."""
+    packages = tree / layout.site
+    records = list(packages.glob("*.dist-info/RECORD"))
+    paths = [tree / python, tree / "pyvenv.cfg"]
+    for record in records:
+        rows = csv.reader(record.read_text("utf-8").split("\n"))
+        paths += (packages / row[0] for row in rows if row)
+    if len(records) < wheels or not all(map(os.path.lexists, paths)):
+        raise CannotStart("files of the cache were deleted during this start", "start it again")
 
 
 def _publish(tree: Path, environment: Path) -> None:

@@ -95,4 +95,6 @@ def environment_path(parent: str, key: str) -> str:
 
 def is_complete(environment: str) -> bool:
     """Return whether an environment can be used. A relative path means that there is no home."""
-    return os.path.isabs(environment) and os.path.isfile(os.path.join(environment, COMMAND))
+    # A cleaner that is at work during the first start may miss the file that is written last.
+    files = (os.path.join(environment, name) for name in (COMMAND, "pyvenv.cfg"))
+    return os.path.isabs(environment) and all(map(os.path.isfile, files))

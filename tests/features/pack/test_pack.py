@@ -21,6 +21,7 @@ from tests.features.pack.packing import SCRIPTS, pack, source_project, tagged
 from tests.lib import interpreters
 from tests.lib.fixture_index import FixtureIndex, IndexHandler
 from tests.lib.nodes import node
+from tests.lib.scripted_index import ScriptedIndex
 from tests.lib.uploading import token, upload
 from tests.lib.waiting import until
 from tests.lib.wheels import Archive, wheel
@@ -60,7 +61,7 @@ LIB = {
 
 @pytest.fixture
 def index() -> Iterator[FixtureIndex]:
-    index = FixtureIndex()
+    index = ScriptedIndex()
     files = {"app/cli.py": PROGRAM, **SCRIPTS}
     index.add("app", wheel("app", "1.0", requires=["lib>=1"], files=files))
     index.add("lib", wheel("lib", "2.0", files=LIB))
@@ -353,6 +354,23 @@ def test_a_half_deleted_environment_is_replaced(index: FixtureIndex, tmp_path: P
     (environment / "dpip-command").unlink()
     assert start(archive) == STARTED
     assert environments(tmp_path) == [environment]
+
+
+@pytest.mark.parametrize("deleted", ["pyvenv.cfg", "*"])
+def test_a_cleaner_during_the_first_start_fails_only_that_start(index, tmp_path, deleted):
+    archive = pack(tmp_path, index, "app")
+
+    def clean(_):
+        for path in (tmp_path / "target" / "packs").glob(f"*/env/**/{deleted}"):
+            if not path.is_dir():
+                path.unlink(missing_ok=True)
+
+    index.script = clean
+    code, _, error = start(archive)
+    assert code != 0
+    assert "files of the cache were deleted during this start" in error
+    index.answer_all(None)
+    assert start(archive) == STARTED
 
 
 def test_several_first_starts_at_once(index: FixtureIndex, tmp_path: Path) -> None:
