@@ -218,6 +218,11 @@ soak: $(STAMP) ## long: Run a node under load and faults, for MINUTES=60
 	$(BIN)/python -m tests.faults.soak --minutes $(MINUTES) --clients $(CLIENTS) --seed $(SEED) \
 		--json soak.json
 
+.PHONY: at-once
+at-once: COUNT = 2000
+at-once: $(STAMP) ## long: Run COUNT=2000 everyday commands, five at a time, on one data directory
+	$(BIN)/python -m tests.at_once.workload --count $(COUNT) --seed $(SEED)
+
 # Commands with and without dpip: see docs/development/parity.md.
 .PHONY: test-parity test-parity-pairs parity
 COUNT ?= 1000

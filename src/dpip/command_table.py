@@ -24,12 +24,12 @@ if TYPE_CHECKING:
     from dpip.cache.protocols import PageFetcher
     from dpip.cli.additions import DoctorReport, StatusReport
     from dpip.cli.output import Field
+    from dpip.client.node.link import NodeLink
     from dpip.client.run.node_session import NodeSession
     from dpip.client.run.tool_additions import ToolRun
     from dpip.features.prefetch.stored.index import SnapshotFiles
     from dpip.ipc.admin import Admin
     from dpip.ipc.answers import Health
-    from dpip.ipc.process import RunningNode
     from dpip.ipfs import CID
     from dpip.ipfs.disk import Archives
     from dpip.node.admin.settings import Launch
@@ -225,7 +225,7 @@ def list_rules(settings: Settings) -> Sequence[tuple[str, str, str, str]]:
     return list(choices_of(settings))
 
 
-def node_checks(settings: Settings) -> list[Callable[[Settings, RunningNode], None]]:
+def node_checks(settings: Settings) -> list[Callable[[Settings, NodeLink], None]]:
     """Return the checks of a running node before a tool uses it. They warn, or raise DpipError."""
     if not settings.team:
         return []  # each install would wait for the import

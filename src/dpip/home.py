@@ -176,6 +176,8 @@ class Home:
     """Why the last start in the background has failed. A node that gets ready removes it."""
     node_users = _Entry("node.users")
     """A file for each command that is using the node."""
+    claims = _Entry("node.claims")
+    """The files that running commands need: see `base/system/claims.py`."""
     mirror_lock = _Entry("mirror.lock")
     kubo_lock = _Entry("kubo.lock")
     refresh_lock = _Entry("refresh.lock")
@@ -326,7 +328,8 @@ def _has_content(path: Path) -> bool:
 
 def belongs_to_process(path: Path) -> bool:
     """Return whether a path, relative to a home, is a lock, or a record or a log of its node."""
-    of_node = (Home.node_record, Home.node_users, Home.server_id, Home.start_failure, Home.log)
+    of_commands = (Home.node_users, Home.claims)
+    of_node = (Home.node_record, Home.server_id, Home.start_failure, Home.log, *of_commands)
     return path.suffix == ".lock" or str(path).startswith(tuple(map(str, of_node)))
 
 

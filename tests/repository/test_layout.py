@@ -11,8 +11,8 @@ from tests.lib.programs import ROOT
 TESTS = ROOT / "tests"
 # The kit, the folders that docs/development/tests.md lists, and the suites for each store.
 WITHOUT_PACKAGE = (
-    "air_gap", "attacks", "combinations", "contract", "docs", "faults", "ipfs/conformance", "lib",
-    "mutation", "parity", "release", "repository", "servers",
+    "air_gap", "at_once", "attacks", "combinations", "contract", "docs", "faults",
+    "ipfs/conformance", "lib", "mutation", "parity", "release", "repository", "servers",
 )  # fmt: skip
 
 

@@ -38,6 +38,7 @@ if TYPE_CHECKING:
 TIMEOUT = 60.0
 """Seconds to wait for an answer. `who-has` waits for the members of a team."""
 RESTART_HINT = "run `dpip node restart`"
+T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 
 
@@ -47,6 +48,10 @@ class NodeUnreachable(DpipError):
     slug = "node-unreachable"
     exit_code = 6
     default_hint = "if it runs in a container or on another machine, run this command there"
+
+
+class NotAsked(NotRunning):
+    """The node has not accepted a connection, so a request was not sent at all."""
 
 
 class AdminHandler(NamedTuple):
@@ -80,9 +85,18 @@ class AdminQuery(AdminOperation[T_co]):
 class AdminCommand(AdminOperation[T_co]):
     """An operation for `Admin.post`."""
 
+    is_repeatable = False
+    """Whether it is harmless to send it again, if it is not known to have arrived."""
+
     def handled_by(self, function: Callable[..., Awaitable[T_co]]) -> AdminHandler:
         """Return the node's side of this command."""
         return AdminHandler(self.name, "POST", function)
+
+
+class RepeatableCommand(AdminCommand[T_co]):
+    """A command that changes nothing, or nothing more when it is sent twice."""
+
+    is_repeatable = True
 
 
 class AdminStream(AdminOperation[T_co]):
@@ -119,14 +133,14 @@ SERVERS: AdminQuery[list[ListedServer]] = AdminQuery("servers", _decode_servers)
 
 RELOAD_SETTINGS: AdminCommand[answers.ReloadedSettings] = AdminCommand("reload_settings")
 STOP: AdminCommand[None] = AdminCommand("stop")
-RELOAD: AdminCommand[None] = AdminCommand("reload")
-CHECK_FINDINGS: AdminCommand[None] = AdminCommand("check_findings")
-RETRY_SKIPPED: AdminCommand[None] = AdminCommand("retry_skipped")
-SETTLE_PAGES: AdminCommand[None] = AdminCommand("settle_pages")
+RELOAD: AdminCommand[None] = RepeatableCommand("reload")
+CHECK_FINDINGS: AdminCommand[None] = RepeatableCommand("check_findings")
+RETRY_SKIPPED: AdminCommand[None] = RepeatableCommand("retry_skipped")
+SETTLE_PAGES: AdminCommand[None] = RepeatableCommand("settle_pages")
 CATCH_UP: AdminCommand[bool] = AdminCommand("catch_up")
-STORE_REPOSITORY: AdminCommand[None] = AdminCommand("store_repository")
-END_COMMAND: AdminCommand[list[str]] = AdminCommand("end_command")
-STORE_FROM_PIP_CACHE: AdminCommand[None] = AdminCommand("store_from_pip_cache")
+STORE_REPOSITORY: AdminCommand[None] = RepeatableCommand("store_repository")
+END_COMMAND: AdminCommand[list[str]] = RepeatableCommand("end_command")
+STORE_FROM_PIP_CACHE: AdminCommand[None] = RepeatableCommand("store_from_pip_cache")
 
 
 class Admin:
@@ -181,17 +195,35 @@ class Admin:
         node = self.node
         resume_if_suspended(self._home, node)
         headers = {"Authorization": f"Bearer {self._owner.admin_token(node.pid, node.started)}"}
+        failure: type[NotRunning] = NotAsked
         try:
             # An operation may take long, but a node that works proves itself at once.
             seconds = Timeouts.from_environment().node_settling
-            connection = connect(node.url, self._owner.token(), timeout=seconds)
+            connection = connect(node.url, self._owner.token(), pid=node.pid, timeout=seconds)
             connection.settimeout(timeout)
+            failure = NotRunning
             with request(connection, node.url, f"/admin/{path}", headers, body) as response:
                 if response.status != 200:
                     raise _error(read_json(response))
                 yield response
         except (OSError, ValueError) as error:
-            raise NotRunning(f"{node.url} does not answer: {error}", hint=RESTART_HINT) from None
+            raise failure(f"{node.url} does not answer: {error}", hint=RESTART_HINT) from None
+
+
+def ask_if_running(home: Path, question: Callable[[Admin], T]) -> T | None:
+    """Ask the node of a home; None if there is none, also if it ends before it is asked.
+
+    For a command that starts no node. Raises the errors of `Admin`.
+    """
+    admin = Admin.find(home)
+    while admin is not None:
+        try:
+            return question(admin)
+        except NotAsked:
+            asked, admin = admin, Admin.find(home)
+            if admin is not None and admin.node == asked.node:
+                raise
+    return None
 
 
 def connect(

@@ -82,25 +82,37 @@ def wait_for_lock(lock: Path, seconds: float) -> Callable[[], None]:
 
 
 @contextlib.contextmanager
-def home_lock(home: Path) -> Iterator[None]:
-    """Lock a home for one node.
+def home_lock(home: Path) -> Iterator[Callable[[], bool]]:
+    """Lock a home for one node, and yield a function that returns whether the lock is lost.
+
+    It is lost if its file is deleted or replaced, because others can then lock the home too.
 
     Raises AlreadyRunning, OnAnotherMachine, HomeNotWritable and HomeOfAnotherUser.
     """
     check_owner(home, looks_deeper=True)
+    path = Home(home).node_lock
     try:
         prepare(home)
         Home(home).claim_databases()
         # `is_locked` holds the lock for a moment.
-        release = wait_for_lock(Home(home).node_lock, 0.05)
+        release = wait_for_lock(path, 0.05)
+        locked = path.stat()
     except TimeoutError:
         node = read_record(home)
         where = f" at {node.url} (process {node.pid})" if node else ""
         raise AlreadyRunning(f"a node already runs on {home}{where}") from None
     except OSError as error:
         raise HomeNotWritable(f"cannot write {home}: {error.strerror or error}") from None
+
+    def is_lost() -> bool:
+        try:
+            return not os.path.samestat(locked, path.stat())
+        except OSError as error:
+            # Other errors may pass, as those of a network file system do.
+            return isinstance(error, FileNotFoundError | NotADirectoryError)
+
     try:
-        yield
+        yield is_lost
     finally:
         release()
 

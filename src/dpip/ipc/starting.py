@@ -20,7 +20,7 @@ from dpip.home import Home
 from dpip.ipc.process import attempts, home_lock, is_locked, read_record
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
     from pathlib import Path
 
     from dpip.ipc.process import RunningNode
@@ -28,8 +28,11 @@ if TYPE_CHECKING:
 
 
 @contextlib.contextmanager
-def locked_home(settings: Settings) -> Iterator[None]:
-    """Lock a home for one node. Raises AlreadyRunning, HomeTooOld, HomeNotWritable and DiskFull."""
+def locked_home(settings: Settings) -> Iterator[Callable[[], bool]]:
+    """Lock a home for one node, as `home_lock` does.
+
+    Raises AlreadyRunning, HomeTooOld, HomeNotWritable and DiskFull.
+    """
     home = Home(settings.home)
     if home.is_secondary and settings.host in {"0.0.0.0", "::"}:
         # Such as a second container on one volume. It would answer with another key than the first.
@@ -38,10 +41,10 @@ def locked_home(settings: Settings) -> Iterator[None]:
             f"{shared.primary()} is using {shared.root}, so only its node may serve the network",
             hint=f"stop that node first. If that machine is gone for good, delete {shared.claim}",
         )
-    with home_lock(settings.home):
+    with home_lock(settings.home) as is_lost:
         with contextlib.suppress(OSError):
             remove(home.node_record)  # of a node that was killed
-        yield
+        yield is_lost
 
 
 def started_node(home: Path) -> RunningNode | None:

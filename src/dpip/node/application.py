@@ -70,6 +70,8 @@ from dpip.store.route_changes import remove_route, set_route
 from dpip.store.team_config import change_followed_indexes, set_team_setting
 
 if TYPE_CHECKING:
+    from starlette.requests import Request
+    from starlette.responses import Response
     from starlette.types import ASGIApp
 
     from dpip.base.handlers.responses import Handler
@@ -264,7 +266,8 @@ class NodeApplication:
 
         def with_middleware(handler: Handler) -> ASGIApp:
             # The wrappers are added from the inside out, so a request passes them in this order:
-            # 1. The monitor counts it, and turns errors into responses.
+            # 1. The monitor counts it, and turns errors into responses. A node that has lost
+            #    the lock of its home ends here.
             # 2. The access control checks its Host header, and whether another web site sent it.
             # 3. The budget limits the memory of large responses that wait for their clients.
             # 4. On a team's server, the follower applies the changes in the team's database.
@@ -274,7 +277,12 @@ class NodeApplication:
                 handler = self.follower.around(handler)
             handler = partial(budget.answer, handler)
             handler = partial(access_control.answer, handler)
+            handler = partial(self._answer_if_home_is_ours, handler)
             hosts = self._core.defaults.public_host_names
             return RequestMonitor(handler, self._stats, policy.is_owner, first_segments, hosts)
 
         return router(self.routes, policy.protect_route, with_middleware)
+
+    async def _answer_if_home_is_ours(self, handler: Handler, request: Request) -> Response:
+        self._core.supervisor.before_work()
+        return await handler(request)

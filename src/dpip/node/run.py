@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import gc
 import logging
+import os
 import sys
 from dataclasses import replace
 from functools import partial
@@ -35,11 +36,17 @@ TRIM_INTERVAL = 15.0
 """Seconds after which free memory is returned. glibc keeps over 100 MB after large downloads."""
 
 
-def run(settings: Settings, launch: Launch, build: Callable[[Settings, Launch], Node]) -> int:
+def run(
+    settings: Settings,
+    launch: Launch,
+    build: Callable[[Settings, Launch], Node],
+    is_lock_lost: Callable[[], bool],
+) -> int:
     """Run the node of a home until it is asked to stop; return the exit code.
 
-    Call it inside `locked_home`. `build` is the composition root. Prints one line, `ready URL`, on
-    standard output when the node answers. Raises PortTaken, HomeNotWritable and DiskFull.
+    Call it inside `locked_home`, which gives `is_lock_lost`. `build` is the composition root.
+    Prints one line, `ready URL`, on standard output when the node answers. Raises PortTaken,
+    HomeNotWritable and DiskFull.
     """
     # In the background, standard error is a deleted file that nobody reads or rotates. If it was
     # closed at the start, its descriptor may belong to any file by now.
@@ -52,12 +59,21 @@ def run(settings: Settings, launch: Launch, build: Callable[[Settings, Launch], 
             _print_ready(url)
         urls.append(url)
 
+    def exit_if_lock_is_lost() -> None:
+        if is_lock_lost():
+            if to_stderr:
+                with contextlib.suppress(OSError):
+                    sys.stderr.write(f"error: {Home(settings.home).node_lock} is gone\n")
+            # The home may be another node's by now, and an orderly stop would write to it.
+            os._exit(1)
+
     next_launch = launch
     # Another round follows whenever `shared_state/shared_home.py` asks for a restart.
     while True:
         with _logging(settings, to_stderr=to_stderr):
             with new_runner() as runner:
-                if not runner.run(_run_as_process(partial(build, settings, next_launch), on_ready)):
+                build_node = partial(build, settings, next_launch)
+                if not runner.run(_run_as_process(build_node, on_ready, exit_if_lock_is_lost)):
                     return 0
             gc.unfreeze()  # or the parts of each former node would stay in memory
             settings, next_launch = _for_restart(settings.home, launch, urls[-1])
@@ -94,10 +110,13 @@ def new_runner() -> asyncio.Runner:
     return asyncio.Runner(loop_factory=loop_factory)
 
 
-async def _run_as_process(build: Callable[[], Node], on_ready: Callable[[str], None]) -> bool:
+async def _run_as_process(
+    build: Callable[[], Node], on_ready: Callable[[str], None], check_lock: Callable[[], None]
+) -> bool:
     """Build and serve a node, with the steps that concern the whole process.
 
-    Returns whether the node has stopped for a restart.
+    `check_lock` is called before each request, each round of a task, and the stop. Returns whether
+    the node has stopped for a restart.
     """
     trim = use_one_heap()
     node = build()
@@ -105,7 +124,10 @@ async def _run_as_process(build: Callable[[], Node], on_ready: Callable[[str], N
     gc.freeze()
     gc.enable()
 
+    node.supervisor.before_work = check_lock
+
     def stop() -> None:
+        check_lock()
         node.core.restarts = False
         node.stop.set()
 

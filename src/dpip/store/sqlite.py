@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, HomeTooOld
 from dpip.base.system import databases
-from dpip.home import from_os, prepare
+from dpip.base.system.locks import is_held_by_other
+from dpip.home import Home, from_os, prepare
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -57,13 +58,14 @@ def open_database(
 ) -> tuple[sqlite3.Connection, Path | None]:
     """Open or create a database; also return the new path of a damaged one that was replaced.
 
-    Pass `repair=False` if another process may be writing: it would go on with the old file. Raises
-    HomeNotWritable, DiskFull, HomeTooOld, DatabaseTooNew, DatabaseBusy and DatabaseDamaged.
+    It is not replaced without `repair`, or under a running node, which would go on with the old
+    file. Raises HomeNotWritable, DiskFull, HomeTooOld, DatabaseTooNew, DatabaseBusy and
+    DatabaseDamaged.
     """
     try:
         prepare(path.parent)
         with format_errors():
-            if not repair:
+            if not repair or is_held_by_other(Home(path.parent).node_lock):
                 return databases.connect(path, format_), None
             connection, aside = databases.connect_or_replace(path, format_)
     except sqlite3.Error as error:

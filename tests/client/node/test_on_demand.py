@@ -29,5 +29,7 @@ def test_a_command_uses_the_node_that_another_process_has_started_first(
         raise next(remaining)("cannot start")
 
     monkeypatch.setattr(on_demand, "start", start)
-    monkeypatch.setattr(on_demand, "wait_for", lambda _home: of_other_process)
+    monkeypatch.setattr(on_demand, "started_node", lambda _home: of_other_process)
+    answers = iter([None, of_other_process])
+    monkeypatch.setattr(on_demand, "wait_for_answer_or_exit", lambda _home: next(answers))
     assert on_demand.start_if_missing(Settings(home=tmp_path)) == of_other_process

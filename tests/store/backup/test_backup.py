@@ -36,7 +36,7 @@ def test_restored_home_is_identical(tmp_path: Path) -> None:
         path.relative_to(again).as_posix() for path in again.rglob("*") if path.is_file()
     )
     assert (
-        [name for name in found if name not in {".gitignore", "machine.lock"}]
+        [name for name in found if name != ".gitignore" and not name.endswith(".lock")]
         == [
             f"archives/readers/{ACME.sha256}",
             "archives/whole/ab/c/f.whl",

@@ -7,6 +7,8 @@ import os
 import sys
 from typing import TYPE_CHECKING
 
+from dpip.base.system.folders import ensure_folder
+
 if sys.platform != "win32":
     import fcntl
 
@@ -15,8 +17,24 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 
+_FOLDER_ATTEMPTS = 100
+_own: set[Path] = set()
+"""The files that this process has locked with `try_lock`."""
+
+
 def try_lock(path: Path) -> Callable[[], None]:
     """Lock a file and return the function that releases it. Raises TimeoutError if it is held."""
+    unlock = _lock(path)
+    _own.add(path)
+
+    def release() -> None:
+        _own.discard(path)
+        unlock()
+
+    return release
+
+
+def _lock(path: Path) -> Callable[[], None]:
     if sys.platform != "win32":
         file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_NOFOLLOW, 0o600)
         try:
@@ -37,10 +55,15 @@ def is_held(path: Path) -> bool:
     """Return whether somebody has locked a file with `try_lock`."""
     try:
         if path.exists():
-            try_lock(path)()
+            _lock(path)()
     except OSError as error:
         return isinstance(error, TimeoutError)
     return False
+
+
+def is_held_by_other(path: Path) -> bool:
+    """Return whether another process has locked a file with `try_lock`."""
+    return path not in _own and is_held(path)
 
 
 @contextlib.contextmanager
@@ -81,6 +104,25 @@ def writing(path: Path, *, delete_if_empty: bool = False) -> Iterator[None]:
                         if is_unwanted and _is_at(file.fileno(), path):
                             path.unlink()
                 return
+
+
+@contextlib.contextmanager
+def writing_folder(folder: Path, lock_name: str) -> Iterator[None]:
+    """Create a folder, and wait until nobody else writes there. A new one goes if it stays empty.
+
+    The lock is a file in the folder, which is deleted at the end.
+    """
+    with contextlib.ExitStack() as stack:
+        for attempts_left in reversed(range(_FOLDER_ATTEMPTS)):
+            try:
+                stack.enter_context(ensure_folder(folder))
+                stack.enter_context(writing(folder / lock_name, delete_if_empty=True))
+                break
+            except (FileNotFoundError, NotADirectoryError):
+                # Another writer may have made the folder, and have just removed it again.
+                if not attempts_left:
+                    raise
+        yield
 
 
 def _is_at(descriptor: int, path: Path) -> bool:

@@ -156,7 +156,7 @@ def apply(home: Path, name: str, before: bytes) -> None:
     if not (names := ", ".join(reloaded["need_restart"])):
         return
     try:
-        with service.stopped(home, admin) as start_again:
+        with service.stopped(home) as start_again:
             node = _start_or_take_back(start_again, home, name, before)
     except control.NotRestartable as error:
         sys.stderr.write(f"warning: restart the node to apply {names}: {error.message}\n")

@@ -27,7 +27,7 @@ from dpip.base.git.sources import filename_for
 from dpip.client.git.archives import add_archive, add_ref, create_repository
 from dpip.client.git.records import MAX_RECORD, read_indirect, read_ref
 from dpip.home import Home, disk_errors
-from dpip.ipc.admin import REPOSITORY, STORE_REPOSITORY, Admin, connect
+from dpip.ipc.admin import REPOSITORY, STORE_REPOSITORY, connect
 from dpip.ipc.messages import read_json, request
 
 if TYPE_CHECKING:
@@ -76,7 +76,7 @@ class NodeRepositories:
         `skip` is the number of files to pass over: 0 gives the first. The node also looks in its
         offline bundles (snapshots), and asks its team server.
         """
-        file = Admin(self._home, self._link.node).get(REPOSITORY, project=project, skip=skip)
+        file = self._link.admin.get(REPOSITORY, project=project, skip=skip)
         return StoredFile(**file) if file else None
 
     def find_valid(self, source: GitSource) -> StoredCommit:
@@ -131,7 +131,7 @@ class NodeRepositories:
         """
         sha256 = hash_of(path)
         stored = StoredFile(filename_for(project, sha256, commits), sha256)
-        admin = Admin(self._home, self._link.node)
+        admin = self._link.admin
         admin.post(STORE_REPOSITORY, path=str(path), is_public=is_public, **stored._asdict())
         return stored
 

@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from dpip.client.node.on_demand import restart_if_outdated
 from dpip.client.node.servers import warn_of_missed_servers
-from dpip.ipc.admin import CATCH_UP, RELOAD, Admin, AdminCommand
+from dpip.ipc.admin import CATCH_UP, RELOAD, AdminCommand, ask_if_running
 from dpip.store.databases import Databases
 from dpip.store.state.roles import Role, role_of
 
@@ -54,19 +54,23 @@ def _make_change(
     # Several machines may share a home: one is its primary, and the others are secondaries. The
     # command then writes the change into the home itself, where the nodes of all machines find it.
     is_shared = role in {Role.PRIMARY, Role.SECONDARY}
-    if not is_shared and (admin := Admin.find(home)) is not None:
-        return admin.post(AdminCommand[T](function.__name__), **arguments)
+    command = AdminCommand[T](function.__name__)
+    # In a list, because the result itself may be None.
+    if not is_shared and (
+        by_node := ask_if_running(home, lambda admin: [admin.post(command, **arguments)])
+    ):
+        return by_node[0]
     with Databases(home) as databases:
         # A secondary has only a copy of the database, so it passes its change on to the others.
         passing_on = databases.state.passing_on() if role is Role.SECONDARY else nullcontext()
         with passing_on:
             result = databases.state.run_command(lambda: function(databases, **arguments))
     # A running node has to be told of a change that it has not made itself.
-    if (admin := Admin.find(home)) is not None:
-        if is_shared:
-            admin.post(CATCH_UP, with_pages=False)
-        else:
-            admin.post(RELOAD)  # The node has started while the change was being made.
+    if is_shared:
+        ask_if_running(home, lambda admin: admin.post(CATCH_UP, with_pages=False))
+    else:
+        # It may have started while the change was being made.
+        ask_if_running(home, lambda admin: admin.post(RELOAD))
     return result
 
 

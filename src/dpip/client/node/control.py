@@ -128,7 +128,7 @@ def wait_for(home: Path, seconds: float | None = None) -> RunningNode | None:
     """Return the node of a home that another process is starting; None if it does not answer."""
     with announcing_slow_start():
         for _ in attempts(seconds or Timeouts.from_environment().node_start, 0.05):
-            if (node := _node_if_answering(home)) is not None:
+            if (node := answering_node(home)) is not None:
                 return node
     return None
 
@@ -301,7 +301,8 @@ def _ends_within(seconds: float, home: Path, node: RunningNode) -> bool:
     return any(not is_locked(home) for _ in attempts(seconds, 0.02))
 
 
-def _node_if_answering(home: Path) -> RunningNode | None:
+def answering_node(home: Path) -> RunningNode | None:
+    """Return the node of a home if it answers at once."""
     node = read_record(home)
     try:
         return node if node and health(node.url, timeout=2.0) else None
@@ -318,7 +319,7 @@ def wait_for_answer_or_exit(home: Path) -> RunningNode | None:
         if (recorded := read_record(home)) is None:
             return None
         resume_if_suspended(home, recorded)
-        if (node := _node_if_answering(home)) is not None:
+        if (node := answering_node(home)) is not None:
             return node
         pid = recorded.pid
     raise NotRunning(f"the node (process {pid}) does not answer", hint=RESTART_HINT)

@@ -46,12 +46,12 @@ from dpip.base.timeouts import Timeouts
 from dpip.client.node import node_environment
 from dpip.client.node.control import (
     NotRestartable,
+    answering_node,
     flags_and_environ_of,
     has_fixed_port,
     start,
     stop,
     variables_after_setup,
-    wait_for,
     wait_for_answer_or_exit,
 )
 from dpip.client.node.node_environment import SETTINGS_WITHOUT_RESTART, variable_digests
@@ -72,6 +72,7 @@ from dpip.ipc.process import (
     read_record,
     resume_if_suspended,
 )
+from dpip.ipc.starting import started_node
 from dpip.settings import (
     ENVIRONMENT_PREFIX,
     Settings,
@@ -120,7 +121,12 @@ def ensure_running(settings: Settings, meanwhile: Callable[[], None] | None = No
     `meanwhile` is that of `start`, for a home that has no node.
     """
     home, variables = settings.home, variable_digests(os.environ)
-    with register_and_lock(home) as has_other_users:
+
+    def is_ready() -> bool:
+        node = answering_node(home)
+        return node is not None and (node.variables == variables or not node.is_automatic)
+
+    with register_and_lock(home, unless=is_ready) as has_other_users:
         node = _usable_node(home)
         if node and Home(home).has_secondaries():
             # Other machines mount this home too, and may have changed its rules.
@@ -153,7 +159,7 @@ def _start_for_command(
     settings: Settings, meanwhile: Callable[[], None] | None = None
 ) -> RunningNode:
     environ = node_environment.for_command(os.environ, variables_after_setup(settings.home))
-    return _start_on_any_port(settings, environ, meanwhile)
+    return _start_or_join(settings, environ, meanwhile)
 
 
 def stop_for_restart(
@@ -201,7 +207,7 @@ def start_if_missing(settings: Settings) -> RunningNode:
     """Return the running node as it is, or start one with the variables of this process."""
     with register_and_lock(settings.home):
         environ = node_environment.with_all_variables(os.environ)
-        return _usable_node(settings.home) or _start_on_any_port(settings, environ)
+        return _usable_node(settings.home) or _start_or_join(settings, environ)
 
 
 def _usable_node(home: Path) -> RunningNode | None:
@@ -335,27 +341,35 @@ def node_with_full_environ(settings: Settings) -> Iterator[RunningNode]:
             if has_other_users:
                 raise NodeInUse("another command is using the node with another index than pip's")
             stop(settings.home)
-            node = _start_on_any_port(settings, node_environment.with_all_variables(os.environ))
+            node = _start_or_join(settings, node_environment.with_all_variables(os.environ))
         yield node
 
 
-def _start_on_any_port(
+def _start_or_join(
     settings: Settings, environ: Mapping[str, str], meanwhile: Callable[[], None] | None = None
+) -> RunningNode:
+    """Start an automatic node, or return the one that another process is starting."""
+    for _ in range(2):
+        with contextlib.suppress(AlreadyRunning):
+            return _start_on_any_port(settings, environ, meanwhile)
+        # The home is locked by a node that is starting, or by one that has not quite ended.
+        if started_node(settings.home) and (node := wait_for_answer_or_exit(settings.home)):
+            return node
+        meanwhile = None
+    return _start_on_any_port(settings, environ, None)
+
+
+def _start_on_any_port(
+    settings: Settings, environ: Mapping[str, str], meanwhile: Callable[[], None] | None
 ) -> RunningNode:
     """Start an automatic node: on the configured port, or on a free one if that is taken."""
     try:
-        try:
-            return start(settings, environ=environ, meanwhile=meanwhile)
-        except PortTaken:
-            if has_fixed_port(settings.home) and not _is_port_used_by_same_home(settings):
-                raise
-            # Commands find the port in the record, so any free one will do.
-            return start(settings, ["--port", "0"], environ)
-    except AlreadyRunning:
-        # Another process is starting the node. Both calls of `start` above can raise this.
-        if (node := wait_for(settings.home)) is None:
+        return start(settings, environ=environ, meanwhile=meanwhile)
+    except PortTaken:
+        if has_fixed_port(settings.home) and not _is_port_used_by_same_home(settings):
             raise
-        return node
+        # Commands find the port in the record, so any free one will do.
+        return start(settings, ["--port", "0"], environ)
 
 
 def _is_port_used_by_same_home(settings: Settings) -> bool:

@@ -18,20 +18,26 @@ from dpip.base.errors import HomeNotWritable
 from dpip.base.system.processes import start_time
 from dpip.base.timeouts import Timeouts
 from dpip.home import Home, prepare
-from dpip.ipc.process import read_record, wait_for_lock
+from dpip.ipc.process import attempts, read_record, wait_for_lock
 from dpip.ipc.starting import announcing_slow_start
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
     from pathlib import Path
+
+_LOOK_INTERVAL = 0.5
+"""Seconds between two looks at whether the wait for the lock is still needed."""
 
 
 @contextlib.contextmanager
-def register_and_lock(home: Path) -> Iterator[bool]:
+def register_and_lock(home: Path, unless: Callable[[], bool] = lambda: False) -> Iterator[bool]:
     """Register this process as a user of the node; yield whether other processes use it too.
 
     The block holds a lock, so only one process at a time is inside it. The registration outlasts
     the block: it ends with the process, or with a surrounding block of `unregistering`.
+
+    The holder of the lock may be suspended. So the wait also ends when `unless` returns true. The
+    block then runs without the lock, and is told that there are other users.
     """
     folder, own_filename = Home(home).node_users, f"{os.getpid()}.pid"
     timeouts = Timeouts.from_environment()
@@ -47,17 +53,37 @@ def register_and_lock(home: Path) -> Iterator[bool]:
             folder.mkdir(exist_ok=True)
             # The process that has the lock may have to stop one node and start another.
             seconds = timeouts.node_start + timeouts.node_stop
-            with announcing_slow_start():
-                stack.callback(wait_for_lock(folder / "users.lock", seconds))
-            for path in folder.glob("*.pid"):
-                # The saved start time tells an ended command from a later process with its ID.
-                # A process that unregisters deletes its file at any time, without the lock.
-                with contextlib.suppress(FileNotFoundError):
-                    if path.read_text() != start_time(int(path.stem)):
-                        path.unlink()
-            has_others = any(path.name != own_filename for path in folder.glob("*.pid"))
+            if _lock_unless(stack, folder / "users.lock", seconds, unless):
+                has_others = _has_others(folder, own_filename)
             (folder / own_filename).write_text(start_time(os.getpid()) or "")
         yield has_others
+
+
+def _lock_unless(
+    stack: contextlib.ExitStack, lock: Path, seconds: float, unless: Callable[[], bool]
+) -> bool:
+    """Hold a lock until `stack` is closed; return False if the wait has ended without it."""
+    with announcing_slow_start():
+        for _ in attempts(seconds, 0):
+            try:
+                stack.callback(wait_for_lock(lock, _LOOK_INTERVAL))
+            except TimeoutError:
+                if unless():
+                    break
+            else:
+                return True
+    return False
+
+
+def _has_others(folder: Path, own_filename: str) -> bool:
+    """Return whether other processes are registered, and delete the files of those that ended."""
+    for path in folder.glob("*.pid"):
+        # The saved start time tells an ended command from a later process with its ID.
+        # A process that unregisters deletes its file at any time, without the lock.
+        with contextlib.suppress(FileNotFoundError):
+            if path.read_text() != start_time(int(path.stem)):
+                path.unlink()
+    return any(path.name != own_filename for path in folder.glob("*.pid"))
 
 
 _open_blocks: Counter[Path] = Counter()

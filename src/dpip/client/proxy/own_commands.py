@@ -25,13 +25,12 @@ from dpip.cache.upstream_index import is_upstream
 from dpip.client.command.locked_hashes import LockedHashes
 from dpip.client.command.tool_settings import ToolSettings
 from dpip.client.node import queries
-from dpip.client.node.link import NodeLink
 from dpip.client.node.own_urls import own_urls
 from dpip.client.proxy.blocked_pypi import mirror_hint
 from dpip.client.proxy.direct import NodeRelay
 from dpip.client.proxy.environment import with_file_hosts
 from dpip.client.proxy.routing import NodeAccess, Routing
-from dpip.ipc.admin import NODE_UPSTREAM, Admin
+from dpip.ipc.admin import NODE_UPSTREAM
 from dpip.ipc.relay_protocol import plan_headers
 from dpip.projects.model import NamedIndex
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, uploads_of
@@ -43,26 +42,27 @@ if TYPE_CHECKING:
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.base.http.urls import Origin
     from dpip.client.command.locked_hashes import ProjectHashes
+    from dpip.client.node.link import NodeLink
     from dpip.ipc.answers import ProxyPlan
-    from dpip.ipc.process import RunningNode
     from dpip.resolver.search.facts import CandidateFile
     from dpip.settings import Settings
 
 
 class HomeNode:
-    """What a command knows about its home's running node. Raises the errors of `NodeLink`."""
+    """What a command knows about its home's running node. Raises the errors of `NodeLink`.
 
-    def __init__(self, settings: Settings, node: RunningNode) -> None:
+    The `link` must not go on without a node: it would mix the node's answers with the hosts'.
+    """
+
+    def __init__(self, settings: Settings, link: NodeLink) -> None:
         self.settings = settings
-        # If the node ends, the command must not go on without it: it would mix the node's answers
-        # with those of the hosts.
-        self.link = NodeLink(settings, node, may_continue_without_node=lambda _error: False)
+        self.link = link
         self.url = self.link.node.url
         self.urls = own_urls(settings)._replace(node=self.url)
         self.index_url = f"{self.url}/simple/"
         """The node's own index."""
         self.routes = routes_at(settings.home)
-        self._upstream = Admin(settings.home, self.link.node).get(NODE_UPSTREAM)
+        self._upstream = link.admin.get(NODE_UPSTREAM)
         self.upstream_url = self._upstream["url"]
         """The node's upstream, with its credentials; empty if the node has found none."""
         self.sources_digest = self._upstream["sources_digest"]
@@ -79,7 +79,7 @@ class HomeNode:
     def served_index_urls(self) -> set[str | None]:
         """Return the indexes that the node answers for, such as upstream, as `index_root`."""
         with self.link.announcing_waits():
-            urls = queries.indexes(self.settings.home, self.url)["urls"]
+            urls = self.link.ask(lambda node: queries.indexes(self.settings.home, node.url))["urls"]
         return set(map(index_root, urls))
 
     def index_of(self, name: str, file: CandidateFile) -> str:
@@ -189,6 +189,5 @@ class OwnRelay(NodeRelay):
 
     def _ask_for_plan(self, indexes: Iterable[str]) -> ProxyPlan:
         """Ask the node for its *plan*: the origins of upstream, and of the files of `indexes`."""
-        # The node may have been restarted on another port.
-        url = self._node.link.node.url
-        return queries.proxy_plan(self._node.settings.home, url, plan_headers(indexes))
+        home, headers = self._node.settings.home, plan_headers(indexes)
+        return self._node.link.ask(lambda node: queries.proxy_plan(home, node.url, headers))

@@ -16,7 +16,6 @@ if TYPE_CHECKING:
     from dpip.client.command.command_files import ToolCommand
     from dpip.client.node.link import NodeLink
     from dpip.client.proxy.report import ProxyReport
-    from dpip.ipc.process import RunningNode
     from dpip.settings import Settings
     from dpip.store.state.rules_in_force import RulesInForce
 
@@ -41,5 +40,5 @@ class ToolAdditions(Protocol):
     """The part of `command_table.py` that the run of a tool needs. It is documented there."""
 
     def rules_in_force(self, settings: Settings) -> RulesInForce: ...
-    def node_checks(self, settings: Settings) -> list[Callable[[Settings, RunningNode], None]]: ...
+    def node_checks(self, settings: Settings) -> list[Callable[[Settings, NodeLink], None]]: ...
     def steps_around_tool(self) -> list[Callable[[ToolRun], AbstractContextManager[None]]]: ...

@@ -66,7 +66,7 @@ from dpip.client.run.without_node import (
     may_go_without_node,
 )
 from dpip.home import Home
-from dpip.ipc.admin import END_COMMAND, PREFETCHED, STORE_FROM_PIP_CACHE, Admin
+from dpip.ipc.admin import END_COMMAND, PREFETCHED, STORE_FROM_PIP_CACHE
 from dpip.ipc.relay_protocol import FOLLOWED_FILES, plan_headers
 from dpip.settings import load as load_settings
 from dpip.simple.names import project_from_filename
@@ -244,9 +244,8 @@ def _ask_node(
     link = _link_to_node(settings, additions, meanwhile)
     indexes = extra_indexes(command)
     with link.announcing_waits() as wait_notices:
-        plan = queries.proxy_plan(
-            settings.home, link.node.url, plan_headers(index.url for index in indexes)
-        )
+        headers = plan_headers(index.url for index in indexes)
+        plan = link.ask(lambda node: queries.proxy_plan(settings.home, node.url, headers))
         # The proxy is forked later, and only if this thread has ended by then.
         wait_notices.stop(wait=True)
     if warning := outdated_warning(link.node):
@@ -254,7 +253,7 @@ def _ask_node(
     is_node, served = own_urls(settings).is_node, set(map(index_root, plan["urls"]))
     extra = [index for index in indexes if not (index.url in served or is_node(index.url))]
     is_named = control.has_fixed_port(settings.home) or any(is_node(x.url) for x in indexes)
-    has_recordings, repositories = _ask_what_was_prefetched(command.project, settings, link)
+    has_recordings, repositories = _ask_what_was_prefetched(command.project, link)
     return _NodeFacts(link, plan, extra, is_named, has_recordings, repositories)
 
 
@@ -270,11 +269,9 @@ def _note_snapshots(command: ToolCommand, node: _NodeFacts, report: ProxyReport)
         report.has_made_up_urls = FOLLOWED_FILES in command.uv_lock().text
 
 
-def _ask_what_was_prefetched(
-    folder: Path, settings: Settings, link: NodeLink
-) -> tuple[bool, list[str]]:
+def _ask_what_was_prefetched(folder: Path, link: NodeLink) -> tuple[bool, list[str]]:
     """Return whether `dpip prefetch` has recorded a project, and its indirect git dependencies."""
-    answer = Admin(settings.home, link.node).get(PREFETCHED, folder=os.path.realpath(folder))
+    answer = link.admin.get(PREFETCHED, folder=os.path.realpath(folder))
     return answer["has_additions"], answer["indirect_repositories"]
 
 
@@ -286,9 +283,10 @@ def _link_to_node(
         node = temporary_home.start_node(settings)
     else:
         node = on_demand.ensure_running(settings, meanwhile)
+    link = NodeLink(settings, node, partial(may_go_without_node, settings, additions))
     for check in additions.node_checks(settings):
-        check(settings, node)
-    return NodeLink(settings, node, partial(may_go_without_node, settings, additions))
+        check(settings, link)
+    return link
 
 
 # Deciding what goes through the node

@@ -35,14 +35,13 @@ from dpip.client.node import control, on_demand
 from dpip.client.node.outdated import is_outdated
 from dpip.client.node.users import register_and_lock, unregistering
 from dpip.home import Home, prepare
-from dpip.ipc.admin import LAUNCH
+from dpip.ipc.admin import LAUNCH, Admin
 from dpip.ipc.process import read_record
-from dpip.settings import saved
+from dpip.settings import Settings, saved
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
 
-    from dpip.ipc.admin import Admin
     from dpip.ipc.process import RunningNode
 
 _INDEX_VARIABLES = re.compile(r"(?i)NETRC|XDG_CONFIG_(HOME|DIRS)|PIP_(INDEX_URL|CONFIG_FILE)")
@@ -221,33 +220,43 @@ def runs(home: Path, admin: Admin) -> bool:
     return False
 
 
-def restart(home: Path, admin: Admin, network: Mapping[str, str] | None = None) -> RunningNode:
-    """Restart a running node, and return the new one. The arguments are as below."""
-    with stopped(home, admin, network) as start_again:
+def restart(home: Path, network: Mapping[str, str] | None = None) -> RunningNode:
+    """Restart the node of a home, or start one; return it. `network` is that of `stopped`."""
+    with stopped(home, network) as start_again:
         return start_again()
 
 
 @contextlib.contextmanager
 def stopped(
-    home: Path, admin: Admin, network: Mapping[str, str] | None = None
+    home: Path, network: Mapping[str, str] | None = None
 ) -> Iterator[Callable[[], RunningNode]]:
-    """Stop a running node, which may be the home's service; yield a function that starts it again.
+    """Stop the node of a home, which may be its service; yield a function that starts it again.
 
     `network` are new variables for proxies and certificates. A service ignores them, and has those
     in its file. Raises NotRestartable.
     """
     # Without the lock, an install could start a node in between, which lacks this one's options.
+    # And the node is looked for only now, because another command may just have restarted it.
     with unregistering(home), register_and_lock(home):
-        if not runs(home, admin):
+        if (admin := Admin.find(home)) is None:
+            yield partial(_start_service_or_node, home)
+        elif not runs(home, admin):
             yield on_demand.stop_for_restart(home, admin, network)
-            return
-        path = _service_file(home)
-        if path.suffix == ".service":
-            with _manager_errors():
-                services.stop(path)
         else:
-            _stop_node(home)
-        yield partial(start_anew, home)
+            path = _service_file(home)
+            if path.suffix == ".service":
+                with _manager_errors():
+                    services.stop(path)
+            else:
+                _stop_node(home)
+            yield partial(start_anew, home)
+
+
+def _start_service_or_node(home: Path) -> RunningNode:
+    with contextlib.suppress(NoServiceManager):
+        if is_installed(home) and not Home(home).is_secondary:
+            return start_anew(home)
+    return control.start(Settings(home=home))
 
 
 def start_anew(home: Path) -> RunningNode:

@@ -66,7 +66,7 @@ def _restore_home(home: Path, record: SetupRecord) -> None:
 
 
 def _stop_or_restart_node(home: Path, record: SetupRecord) -> None:
-    if (admin := Admin.find(home)) is None:
+    if Admin.find(home) is None:
         return
     is_still_needed = service.is_installed(home) or on_demand.serves_others(home)
     if record.has_started_node and not is_still_needed:
@@ -75,7 +75,7 @@ def _stop_or_restart_node(home: Path, record: SetupRecord) -> None:
         return
     # The node would go on with the index that was just taken back.
     with contextlib.suppress(control.NotRestartable):
-        service.restart(home, admin)
+        service.restart(home)
 
 
 def _restore(record: SetupRecord, name: str) -> list[str]:

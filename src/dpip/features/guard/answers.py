@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, TypedDict
 
-from dpip.ipc.admin import AdminCommand, AdminQuery
+from dpip.ipc.admin import AdminCommand, AdminQuery, RepeatableCommand
 
 if TYPE_CHECKING:
     from dpip.features.guard.rules import Notice
@@ -54,6 +54,8 @@ class InstallWarnings(TypedDict):
     warnings: list[NoticeJson]
     alarms: list[NoticeJson]
     feeds: list[str]
+    has_rules: bool
+    """Whether anything may withhold a release now."""
 
 
 class FileDecision(TypedDict):
@@ -112,7 +114,7 @@ class TeamHoldings(TypedDict):
 
 GUARD_STATUS: AdminQuery[GuardStatus] = AdminQuery("guard_status")
 EXPLAIN: AdminQuery[RulesExplanation] = AdminQuery("explain")
-PRIVATE_SUBJECTS: AdminCommand[list[str]] = AdminCommand("private_subjects")
+PRIVATE_SUBJECTS: AdminCommand[list[str]] = RepeatableCommand("private_subjects")
 DISMISS_ALARMS: AdminCommand[list[NoticeJson]] = AdminCommand("dismiss_alarms")
 WHO_HAS: AdminQuery[TeamHoldings] = AdminQuery("who_has")
 """`features/team/` answers this, because it asks the members."""

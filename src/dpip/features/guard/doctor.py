@@ -17,7 +17,7 @@ from dpip.client.command.uv_caches import (
     project_cache,
     remember_caches,
 )
-from dpip.client.node import on_demand
+from dpip.client.node.link import NodeLink
 from dpip.features.guard.copies.copies import Fault, NodeJudge
 from dpip.features.guard.copies.environments import remember_environments, used_environments
 from dpip.features.guard.copies.installs import copies_in
@@ -25,7 +25,6 @@ from dpip.features.guard.copies.uv_cache import UvCache, urls_in
 from dpip.features.guard.guarantees import GAPS_HINT, gap_lines, gaps
 from dpip.features.guard.policy.in_force import rules_in_force
 from dpip.features.guard.rules import short_line
-from dpip.ipc.admin import Admin
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -70,7 +69,7 @@ def list_gaps() -> DoctorReport:
 
 def _breaches(settings: Settings) -> Iterator[Breach]:
     home = settings.home
-    judge = NodeJudge(Admin(home, on_demand.ensure_running(settings)))
+    judge = NodeJudge(NodeLink(settings).admin)
     environments = remember_environments(home, used_environments((), os.environ))
     plain_uv = ToolCommand((), Path.cwd(), os.environ)
     yield from _unguarded_caches(plain_uv)

@@ -317,6 +317,7 @@ class GuardService(Service, Explainer):
             "warnings": list(map(notice_json, warnings)),
             "alarms": list(map(notice_json, alarms)),
             "feeds": feeds,
+            "has_rules": self.policy.has_rules,
         }
 
     # What `NodeJudge` asks. Each copy is given as the fields of `Copy`.

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NotRequired, TypedDict
 import msgspec
 
 from dpip.features.mirror.sync.sync import SyncRound  # noqa: TC001 - msgspec reads the type
-from dpip.ipc.admin import AdminCommand, AdminStream
+from dpip.ipc.admin import AdminCommand, AdminStream, RepeatableCommand
 
 if TYPE_CHECKING:
     from collections.abc import Collection
@@ -25,5 +25,5 @@ class SyncReport(TypedDict):
 SYNC: AdminStream[SyncReport] = AdminStream(
     "sync", lambda value: msgspec.convert(value, SyncReport)
 )
-WITHHELD_FILES: AdminCommand[Collection[str]] = AdminCommand("withheld_files", frozenset)
+WITHHELD_FILES: AdminCommand[Collection[str]] = RepeatableCommand("withheld_files", frozenset)
 """The names of those of a project's files that are blocked or in cooldown."""

@@ -33,8 +33,8 @@ def node_for_sync(settings: Settings) -> Iterator[Admin]:
     home = settings.home
     was_running = read_record(home) is not None
     with users.unregistering(home) if was_running else on_demand.stopping_if_unused(home):
-        node = ensure_current(settings)
-        upstream = Admin(home, node).get(NODE_UPSTREAM)
+        link = ensure_current(settings)
+        upstream, node = link.admin.get(NODE_UPSTREAM), link.node
         if upstream["offline"]:
             raise UsageError(
                 "a mirror cannot be synced while its node is offline",
@@ -52,7 +52,7 @@ def node_for_sync(settings: Settings) -> Iterator[Admin]:
             with on_demand.node_with_full_environ(settings) as node:
                 yield Admin(home, node)
         else:
-            yield Admin(home, node)
+            yield link.admin
 
 
 def _has_same_index(settings: Settings, node: RunningNode, upstream: NodeUpstream) -> bool:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
+from dpip.base.system.claims import FileClaim
 from dpip.base.system.processes import sigterm_as_interrupt
 from dpip.base.units import counted, format_size, short_list
 from dpip.cli.arguments import add_json, add_targets, add_with
@@ -21,7 +22,8 @@ from dpip.cli.output import Progress, print_result
 from dpip.cli.questions import confirm
 from dpip.cli.text import printable
 from dpip.client.environments.target_environment import users_path
-from dpip.client.node import on_demand, queries
+from dpip.client.node import queries
+from dpip.client.node.link import NodeLink
 from dpip.client.node.servers import note_only_here
 from dpip.client.proxy.own_commands import HomeNode
 from dpip.features.prefetch import report
@@ -216,19 +218,30 @@ def _prefetch(
 ) -> tuple[FetchedPlans, list[TaskResult]]:
     """Fetch what tasks need, after a trial install of some. The results are those of --check."""
     _warn_if_only_here(loaded)
-    if queries.is_offline(on_demand.ensure_running(loaded).url):
+    if NodeLink(loaded).ask(lambda node: queries.is_offline(node.url)):
         command = "dpip config unset offline" if loaded.offline else "dpip node stop"
         raise UsageError(
             "the node works offline, so it downloads nothing",
             hint=f"run `{command}`, or use --check",
         )
+    with FileClaim(Home(loaded.home).claims) as claim:
+        return _fetch_and_check(tasks, to_try, loaded, claim, args)
+
+
+def _fetch_and_check(
+    tasks: Sequence[InstallTask],
+    to_try: Sequence[InstallTask],
+    loaded: Settings,
+    claim: FileClaim,
+    args: argparse.Namespace,
+) -> tuple[FetchedPlans, list[TaskResult]]:
     for_trials = FetchedPlans()
     tried = {task.project for task in to_try}
     if to_try:
-        for_trials = _build(to_try, loaded, args.command_table, quiet=args.quiet)
+        for_trials = _build(to_try, loaded, claim, args.command_table, quiet=args.quiet)
         recordings = load_recordings(loaded.home)
         tasks = [with_trials(task, recordings) for task in tasks]
-    fetched = fetch(tasks, loaded, quiet=args.quiet, for_this_home=True)
+    fetched = fetch(tasks, loaded, claim, quiet=args.quiet, for_this_home=True)
     print_commits(fetched.commits)
     if not args.quiet:
         print_not_offered(fetched.plans)
@@ -236,7 +249,7 @@ def _prefetch(
         limits = printable(short_list(list(dict.fromkeys(fetched.limits_of_locking))))
         sys.stderr.write(f"note: offline, changing a lock file may fail: {limits}\n")
     seeds = fetch_seeds(
-        (task.machines for task in tasks), loaded, quiet=args.quiet, for_this_home=True
+        (task.machines for task in tasks), loaded, claim, quiet=args.quiet, for_this_home=True
     )
 
     answers = []
@@ -254,14 +267,19 @@ def _prefetch(
 
 
 def _build(
-    tasks: Sequence[InstallTask], loaded: Settings, features: ToolAdditions, *, quiet: bool
+    tasks: Sequence[InstallTask],
+    loaded: Settings,
+    claim: FileClaim,
+    features: ToolAdditions,
+    *,
+    quiet: bool,
 ) -> FetchedPlans:
     """Record a trial install of each project; return what was fetched beforehand."""
     # A file that has tasks for both pip and uv needs only one trial.
     tasks = [task for task in tasks if task.needs.installer is not Installer.UV_PIP_TOO]
     # An earlier trial would hide which builds are in question.
     tasks = [replace(task, recordings=()) for task in tasks if not task.project.is_additions]
-    fetched = fetch(tasks, loaded, quiet=quiet, for_this_home=True)
+    fetched = fetch(tasks, loaded, claim, quiet=quiet, for_this_home=True)
     # The tools run in other folders.
     os.environ["DPIP_HOME"] = str(loaded.home.absolute())
     node, pythons = HomeNode(loaded, ensure_current(loaded)), Pythons(os.environ)
@@ -348,10 +366,10 @@ def _with_team(
     tasks = [each.task for each in local]
     not_asked = "Only what is on this machine was counted, and not the snapshots of the team: {}"
     try:
-        node = on_demand.ensure_running(loaded)
-        if queries.is_offline(node.url):
+        link = NodeLink(loaded)
+        if link.ask(lambda node: queries.is_offline(node.url)):
             return local, [not_asked.format("the node works offline")]
-        team = queries.admin(loaded.home).get(TEAM_STATUS)
+        team = link.admin.get(TEAM_STATUS)
         if team and team["problem"]:
             return local, [not_asked.format(printable(team["problem"]["message"]))]
         plans = [plan_without_wheels(task, loaded, quiet=args.quiet) for task in tasks]

@@ -19,9 +19,8 @@ def refuse_blocked_pins(pins: Iterable[Pin]) -> None:
     files = [(pin.file.url, pin.file.sha256 or "") for pin in pins if pin.has_file]
     loaded = settings.load()
     if files and RulesInForce.WITHHELD_RELEASES in rules_in_force(loaded):
-        from dpip.client.node import on_demand  # noqa: PLC0415 - slow, only with rules
+        from dpip.client.node.link import NodeLink  # noqa: PLC0415 - slow, only with rules
         from dpip.features.guard.copies import local_archives  # noqa: PLC0415 - the same
-        from dpip.ipc.admin import Admin  # noqa: PLC0415 - the same
 
-        admin = Admin(loaded.home, on_demand.ensure_running(loaded))
+        admin = NodeLink(loaded).admin
         local_archives.refuse_blocked_urls(admin, files)

@@ -17,6 +17,7 @@ from dpip.base.errors import OutputNotWritable, UsageError
 from dpip.base.files import output
 from dpip.base.git.sources import is_repository_archive
 from dpip.base.secrets.url_secrets import hide_secrets
+from dpip.base.system.claims import FileClaim
 from dpip.base.units import counted, format_size, short_list
 from dpip.cache.exits import Recipient
 from dpip.cache.sharing import UpstreamSharing
@@ -66,7 +67,7 @@ from dpip.features.snapshots.snapshot import PIN, SnapshotFile, blocks_of, make_
 from dpip.features.snapshots.verdicts import IncompleteSnapshot
 from dpip.features.snapshots.wheelhouse import lay_out
 from dpip.features.snapshots.wheelhouse_folder import check_folder, write_wheelhouse
-from dpip.home import prepare
+from dpip.home import Home, prepare
 from dpip.ipfs import CID
 from dpip.ipfs.disk import ArchiveBlockstore, ContentPin
 from dpip.projects.conda import is_environment_file
@@ -154,7 +155,9 @@ def create_snapshot(config: Settings, args: argparse.Namespace) -> int:
     """Run the command; returns 1 if it has written something in which packages are missing."""
     prepare(config.home)
     create = _create_wheelhouse if args.format == "wheelhouse" else _create_car
-    return int(report.worst(create(config, args).installs) is Status.MISSING)
+    with FileClaim(Home(config.home).claims) as claim:
+        contents = create(config, args, claim)
+    return int(report.worst(contents.installs) is Status.MISSING)
 
 
 def _how_to_try_file(contents: _Contents, args: argparse.Namespace) -> Iterator[str]:
@@ -219,7 +222,7 @@ def _check_file_options(args: argparse.Namespace) -> None:
         output.check_replaceable(args.output, "a snapshot", lambda: is_car(args.output))
 
 
-def _create_car(config: Settings, args: argparse.Namespace) -> _Contents:
+def _create_car(config: Settings, args: argparse.Namespace, claim: FileClaim) -> _Contents:
     _check_file_options(args)
     known: set[bytes] = set()
     if args.since:
@@ -231,7 +234,7 @@ def _create_car(config: Settings, args: argparse.Namespace) -> _Contents:
             )
         with opened(config.home) as archives:
             known = blocks_of(ArchiveBlockstore(archives), earlier)
-    contents = _gather(config, args)
+    contents = _gather(config, args, claim)
     public, private = _needed_files(config, contents, args)
     _refuse_twins(private)
     if not args.quiet:
@@ -316,7 +319,7 @@ def _refuse_twins(private: Sequence[SnapshotFile]) -> None:
         )
 
 
-def _create_wheelhouse(config: Settings, args: argparse.Namespace) -> _Contents:
+def _create_wheelhouse(config: Settings, args: argparse.Namespace, claim: FileClaim) -> _Contents:
     folder = args.output
     if folder is None:
         raise UsageError("a wheelhouse is a folder", hint="name it with -o DIR")
@@ -324,7 +327,7 @@ def _create_wheelhouse(config: Settings, args: argparse.Namespace) -> _Contents:
         option = "--since" if args.since else "--serve"
         raise UsageError(f"{option} does not work with --format wheelhouse")
     check_folder(folder)
-    contents = _gather(config, args)
+    contents = _gather(config, args, claim)
     entries = contents.fetched.catalog_entries
     house = lay_out(contents.records, contents.installs, entries, projects_among(contents.skipped))
     public, private = _needed_files(config, contents, args)
@@ -368,7 +371,7 @@ def _create_wheelhouse(config: Settings, args: argparse.Namespace) -> _Contents:
     return contents
 
 
-def _gather(config: Settings, args: argparse.Namespace) -> _Contents:
+def _gather(config: Settings, args: argparse.Namespace, claim: FileClaim) -> _Contents:
     """Store all files that the arguments ask for. Raises IncompleteSnapshot."""
     request = PrefetchRequest(
         args.places,
@@ -401,7 +404,7 @@ def _gather(config: Settings, args: argparse.Namespace) -> _Contents:
         pythons = find_pythons(targets, args.python)
         tasks, uv_version = (*tasks, *pythons.tasks), pythons.uv_version
 
-    fetched = fetch(tasks, config, quiet=args.quiet)
+    fetched = fetch(tasks, config, claim, quiet=args.quiet)
     print_commits(fetched.commits)
     if not args.quiet:
         print_not_offered(fetched.plans)
@@ -419,7 +422,7 @@ def _gather(config: Settings, args: argparse.Namespace) -> _Contents:
     _mention_yanked(Plan.sum(fetched.plans))
 
     needed = list(fetched.catalog_entries.values())
-    seeds = _seeds_to_add(config, needed, targets, args)
+    seeds = _seeds_to_add(config, needed, targets, claim, args)
     return _Contents(
         installs=installs,
         fetched=fetched,
@@ -487,11 +490,12 @@ def _seeds_to_add(
     config: Settings,
     needed: Sequence[FileRecord],
     targets: Sequence[InstallTask],
+    claim: FileClaim,
     args: argparse.Namespace,
 ) -> list[FileRecord]:
     """Fetch the seed packages, and return the files that change nothing for the `needed` ones."""
     machines, excluded = [task.machines for task in targets], frozenset(args.exclude)
-    seeds = list(fetch_seeds(machines, config, quiet=args.quiet, excluded=excluded).records)
+    seeds = list(fetch_seeds(machines, config, claim, quiet=args.quiet, excluded=excluded).records)
     with opened(config.home) as archives, Databases(config.home) as databases:
         exits = HomeExits(config, databases, archives)
         # A private one would need --include-private, and would hide its project on the other side.

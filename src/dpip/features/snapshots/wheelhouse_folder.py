@@ -19,8 +19,7 @@ from dpip.base.errors import OutputNotWritable
 from dpip.base.files import output
 from dpip.base.files.digest import hash_of
 from dpip.base.system import files
-from dpip.base.system.folders import ensure_folder
-from dpip.base.system.locks import writing
+from dpip.base.system.locks import writing_folder
 from dpip.base.system.names import inside
 from dpip.cli.text import printable
 from dpip.features.prefetch.reading.search import WHEELHOUSE_LIST
@@ -47,7 +46,21 @@ _CLUTTER = re.compile(
 """What desktops, file systems and version control leave in folders. It stays where it is."""
 
 
-def check_folder(folder: Path) -> list[Path]:
+def check_folder(folder: Path) -> None:
+    """Raise OutputNotWritable unless a wheelhouse can be written to a folder."""
+    try:
+        _earlier_files(folder)
+    except OutputNotWritable:
+        if not os.access(folder, os.W_OK | os.X_OK) or not folder.is_dir():
+            raise
+        if os.path.lexists(folder / _LOCK) and not (folder / _LOCK).is_file():
+            raise
+        # Another command may have been moving its files in.
+        with _write_errors(folder), _locked(folder):
+            _earlier_files(folder)
+
+
+def _earlier_files(folder: Path) -> list[Path]:
     """Return the files of an earlier wheelhouse in a folder, which need not exist.
 
     Raises OutputNotWritable if the folder has anything else, or cannot be written.
@@ -89,7 +102,7 @@ def write_wheelhouse(
     staging = folder / _STAGING
     with _write_errors(folder), _locked(folder):
         # Again, because the downloads may have taken long.
-        old = check_folder(folder)
+        old = _earlier_files(folder)
         try:
             shutil.rmtree(staging, ignore_errors=True)
             staging.mkdir()
@@ -106,7 +119,7 @@ def _locked(folder: Path) -> Iterator[None]:
     """Wait for other commands that write to a folder, because they use the same hidden one."""
     output.refuse_planted_path(folder)
     output.refuse_planted_path(folder / _LOCK)
-    with ensure_folder(folder), writing(folder / _LOCK, delete_if_empty=True):
+    with writing_folder(folder, _LOCK):
         yield
 
 

@@ -19,6 +19,7 @@ from dpip.cli.commands import config
 from dpip.cli.output import Table, lines_of, print_result
 from dpip.cli.text import printable
 from dpip.client.node import changes, on_demand
+from dpip.client.node.link import NodeLink
 from dpip.client.node.servers import note_on_member
 from dpip.features.private.commands import pointing_to_server
 from dpip.features.team.overview import TEAM_OVERVIEW, Member, about_members
@@ -27,7 +28,7 @@ from dpip.features.team.removals import readmit_person, remove_person
 from dpip.features.team.status import attention_fields, team_field
 from dpip.features.team.stored_rules import forget_server
 from dpip.home import Home
-from dpip.ipc.admin import Admin, AdminQuery
+from dpip.ipc.admin import AdminQuery
 from dpip.store.databases import Databases
 from dpip.store.team_config import settings_in_force
 
@@ -86,7 +87,7 @@ def run(args: argparse.Namespace) -> int:
         return 0
     if Home(loaded.home).is_secondary and on_demand.serves_others(loaded.home):
         Home(loaded.home).require_primary("the list of members")
-    admin = Admin(loaded.home, on_demand.ensure_running(loaded))
+    admin = NodeLink(loaded).admin
     if args.json:
         # Not decoded: a node of another version may have other keys.
         print_result(admin.get(AdminQuery[object](TEAM_OVERVIEW.name)), as_json=True)

@@ -6,7 +6,6 @@ commands `status` and `doctor` print all of it with `--json`, and else a `team_f
 
 from __future__ import annotations
 
-import contextlib
 import os
 import sys
 from typing import TYPE_CHECKING
@@ -15,7 +14,7 @@ from dpip.base.errors import DpipError
 from dpip.base.times import moment
 from dpip.cli.additions import DoctorReport, StatusReport
 from dpip.cli.output import Field, lines_of
-from dpip.client.node import on_demand
+from dpip.client.node.link import NodeLink
 from dpip.features.team.stored_rules import SETTING_LOST, SETTING_LOST_HINT
 from dpip.home import Home
 from dpip.ipc.admin import Admin, AdminQuery
@@ -25,7 +24,6 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from dpip.features.team.answers import TeamAttention, TeamContact, TeamFacts, TeamStatus
-    from dpip.ipc.process import RunningNode
     from dpip.settings import Settings
 
 VARIABLE = "DPIP_TEAM"
@@ -45,24 +43,24 @@ class NoTeamRules(DpipError):
     exit_code = 6
 
 
-def ensure_current(settings: Settings) -> RunningNode:
-    """Return the node as `ensure_running` does; on a member, after it has asked for rules.
+def ensure_current(settings: Settings) -> NodeLink:
+    """Return a link to the node of `ensure_running`; on a member, after it has asked for rules.
 
     Raises the errors of `ensure_running` and `require_rules`.
     """
-    node = on_demand.ensure_running(settings)
-    require_rules(settings, node)
-    return node
+    link = NodeLink(settings)
+    require_rules(settings, link)
+    return link
 
 
-def require_rules(settings: Settings, node: RunningNode) -> None:
+def require_rules(settings: Settings, link: NodeLink) -> None:
     """Have the node of a member ask for the team's rules, and warn if they cannot be had.
 
     Raises NoTeamRules if it has never received any, InvitationRefused and InvitationMissing.
     """
-    admin = Admin(settings.home, node)
+    admin = link.admin
     if not settings.team:
-        if _lacks_setting(admin):
+        if admin.get(TEAM_ATTENTION).get("lacks_team_setting"):
             from dpip.features.team.sources import InvitationMissing  # noqa: PLC0415 - slow
 
             raise InvitationMissing(SETTING_LOST)
@@ -81,13 +79,6 @@ def require_rules(settings: Settings, node: RunningNode) -> None:
     is_runner = bool(os.environ.get(VARIABLE))
     if is_runner or problem["error"] != "team-unreachable" or team["age"] > OLD_RULES:
         sys.stderr.write(f"dpip: warning: {problem['message']}; {rules_age(team)}\n")
-
-
-def _lacks_setting(admin: Admin) -> bool:
-    # A node that still runs an earlier dpip does not know this query.
-    with contextlib.suppress(DpipError):
-        return admin.get(TEAM_ATTENTION).get("lacks_team_setting", False)
-    return False
 
 
 def _is_refused(team: TeamContact) -> bool:
@@ -131,7 +122,7 @@ def examine_team(settings: Settings) -> DoctorReport:
 
     team = None
     if settings.team:
-        team = Admin(settings.home, on_demand.ensure_running(settings)).get(TEAM_STATUS)
+        team = NodeLink(settings).admin.get(TEAM_STATUS)
     facts: TeamFacts = {"team": team}
     if Home(settings.home).has_state():
         with Databases(settings.home) as databases:

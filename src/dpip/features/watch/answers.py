@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Literal, NamedTuple, TypedDict
 
-from dpip.ipc.admin import AdminCommand, AdminQuery
+from dpip.ipc.admin import AdminCommand, AdminQuery, RepeatableCommand
 
 Kind = Literal["released", "yanked", "deleted", "quarantined", "blocked", "unchecked"]
 NO_ANSWER = "its index does not answer"
@@ -52,5 +52,5 @@ class LockCheck(TypedDict):
     """The pages of other indexes that the command has to request, each as index and name."""
 
 
-CHECK_LOCKED: AdminCommand[LockCheck] = AdminCommand("check_locked")
+CHECK_LOCKED: AdminCommand[LockCheck] = RepeatableCommand("check_locked")
 RULES_VERSION: AdminQuery[str] = AdminQuery("rules_version")

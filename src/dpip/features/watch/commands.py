@@ -16,6 +16,7 @@ from dpip.cli.output import print_result
 from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
 from dpip.client.node import users
+from dpip.client.node.link import NodeLink
 from dpip.client.proxy.own_commands import HomeNode
 from dpip.features.peers.commands import print_events
 from dpip.features.team.status import ensure_current
@@ -76,7 +77,7 @@ def run(args: argparse.Namespace) -> int:
     if args.follow:
         _follow(watched, config, as_json=args.json)
     with users.unregistering(config.home):
-        findings = watched.check(Admin(config.home, ensure_current(config)))
+        findings = watched.check(ensure_current(config).admin)
     _print(findings, as_json=args.json)
     if not (findings or args.json):
         print_summary(f"Nothing has happened to {counted(len(watched.releases), 'locked release')}")
@@ -139,7 +140,7 @@ class _WatchedFiles:
             answer = admin.post(CHECK_LOCKED, releases=releases, requested=requested, since=since)
             if not answer["due"]:
                 return answer["findings"]
-            node = HomeNode(self._config, admin.node)
+            node = HomeNode(self._config, NodeLink(self._config, admin.node))
             for index in {index for index, _ in answer["due"]}:
                 names = {name for of_index, name in answer["due"] if of_index == index}
                 login = self._logins.get(index.removesuffix(UNVERIFIED), "")
@@ -156,7 +157,7 @@ class _FollowedNode:
 
     def _ensure(self) -> Admin:
         with users.unregistering(self._config.home):
-            return Admin(self._config.home, ensure_current(self._config))
+            return Admin(self._config.home, ensure_current(self._config).node)
 
     def admin(self) -> Admin:
         """Return the node that runs. Raises NotRunning, and the errors of `ensure_current`."""

@@ -35,6 +35,7 @@ from typing import TYPE_CHECKING, BinaryIO
 from dpip.archives.store import LocalArchives
 from dpip.base.packages.hashes import is_sha256
 from dpip.base.system.added_rows import added_rows
+from dpip.base.system.claims import Claims
 from dpip.base.system.files import open_shared
 
 from ..budget import stopping_when
@@ -112,6 +113,7 @@ class Archives:
         files: Holds the complete files. Default: a folder next to the blocks.
         is_secret: Gets a SHA-256, and returns whether that archive must never be split. A chunk is
             named by its hash, so whoever can ask the store for blocks could test guesses of it.
+        claims: The files that other processes need, which are not removed. Default: none.
     """
 
     def __init__(
@@ -120,8 +122,10 @@ class Archives:
         files: ArchiveStore | None = None,
         *,
         is_secret: Callable[[str], bool] = lambda _: False,
+        claims: Claims | None = None,
     ) -> None:
         self.store = store
+        self.claims = claims or Claims(None)
         self._is_secret = is_secret
         self.pins = Pins(store)
         self._rebuild_locks = tuple(threading.Lock() for _ in range(64))
@@ -376,6 +380,19 @@ class Archives:
         self.files.delete(sha256)
         return True
 
+    def remove_new(self, file: StoredArchive, forget: Callable[[str], None]) -> bool:
+        """Delete one of the `new` files, unless it is claimed or was added; return whether it was.
+
+        `forget` gets its SHA-256 first.
+        """
+        # The transaction keeps `add` from recording a file that is gone.
+        with self.claims.deleting(file.filename) as is_free, self.store.index.write():
+            if not is_free or self.find(file.sha256) is not None:
+                return False
+            forget(file.sha256)
+            self.files.delete(file.sha256)
+        return True
+
     def restore_blocks(self, archive: Archive) -> Archive | None:
         """Split a complete archive again, and return its new record; None if the file is gone."""
         whole = self.whole(archive)
@@ -463,6 +480,8 @@ class Archives:
                 batch.add(node)
         # The batch is on disk by now, so the record never refers to blocks that a crash has lost.
         with self.store.index.write() as db:
+            if self.files.find(whole.sha256, whole.filename) is None:
+                raise NotFound(f"{whole.filename} was removed while it came in")
             proved.write(db)
             # An archive that is restored keeps its root, because pins name that.
             known = self.find(whole.sha256)

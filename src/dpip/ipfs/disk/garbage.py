@@ -6,10 +6,11 @@
 3. Sweep: take the blocks that are not marked out of the index. `compaction` frees their space.
 
 Other processes can write during a collection: a node goes on storing downloads while somebody runs
-`dpip store gc`. Two rules protect their data:
+`dpip store gc`. Three rules protect their data:
 
-- Blocks that were written, or written again, within the last `grace` seconds are kept, because an
-  import pins its root at the end.
+- An archive that a running command has claimed stays (`base/system/claims.py`).
+- An import pins its root at the end. So blocks are kept that were written, or written again, since
+  the oldest claim was made, or within the last `grace` seconds.
 - Each step of the sweep checks, inside its own transaction, whether pins were added, and if so
   marks the blocks that they reach first.
 
@@ -20,6 +21,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import dataclass
+from math import inf
 from typing import TYPE_CHECKING
 
 from ..cid import CID, DAG_CBOR, DAG_PB
@@ -98,15 +100,17 @@ def collect(
     marks = ReachableBlocks(store, released=released)
     marks.update(progress)
     for archive in _unreached(archives, marks, cutoff, progress):
-        result.archives += 1
-        if archives.whole(archive) is not None:
-            result.size += archive.size
-        if not dry_run:
-            remove_unpinned(archives, archive, marks, forget)
+        size = 0 if archives.whole(archive) is None else archive.size
+        if dry_run or remove_unpinned(archives, archive, marks, forget):
+            result.archives += 1
+            result.size += size
+        elif archives.find(archive.sha256) is not None:
+            marks.keep(archive.root)
     # Many short transactions, because all other writers wait while one is open.
     last, total = b"", store.count()
     while True:
         progress(total, min(total, result.kept + result.young + result.blocks), "blocks")
+        claimed_since = archives.claims.oldest() or inf
         with store.index.write() as db:
             # Inside the transaction: no pin can be added between this and the deletions.
             marks.update()
@@ -117,7 +121,9 @@ def collect(
                     result.kept += 1
                 # The size limit has just removed the archive that had a settled block. If it stayed
                 # for the whole of `grace`, a store that fills quickly would stay over its limit.
-                elif touched > (settled_cutoff if multihash in settled else cutoff):
+                elif touched >= claimed_since or touched > (
+                    settled_cutoff if multihash in settled else cutoff
+                ):
                     result.young += 1
                 else:
                     result.blocks += 1
@@ -135,13 +141,13 @@ def _unreached(
     cutoff: int,
     progress: Callable[[int, int, str], object],
 ) -> Iterator[Archive]:
-    """Yield the archives that no pin reaches. Those used since `cutoff` count as pinned."""
-    total = archives.count()
+    """Yield the archives that no pin reaches. Claimed and recently used ones count as pinned."""
+    total, claimed = archives.count(), archives.claims.names()
     for done, archive in enumerate(archives.listing()):
         progress(max(total, done), done, archive.filename)
         if archive.root.multihash in marks.seen:
             continue
-        if archive.used > cutoff:
+        if archive.used > cutoff or archive.filename in claimed:
             # It may be on its way to an installer, or `Archives.add` is about to pin it. Its blocks
             # can be much older than that, so they have to be marked.
             marks.keep(archive.root)
@@ -152,7 +158,7 @@ def _unreached(
 def remove_unpinned(
     archives: Archives, archive: Archive, marks: ReachableBlocks, forget: Callable[[str], None]
 ) -> bool:
-    """Remove an archive, unless it was used or pinned since; return whether it was removed."""
+    """Remove an archive, unless it was used, pinned or claimed since; return whether it was."""
 
     def is_removable(candidate: Archive) -> bool:
         marks.update()
@@ -165,7 +171,8 @@ def remove_unpinned(
         forget(candidate.sha256)
         return True
 
-    return archives.remove(archive.sha256, only_if=is_removable)
+    with archives.claims.deleting(archive.filename) as is_free:
+        return is_free and archives.remove(archive.sha256, only_if=is_removable)
 
 
 NODES = frozenset({DAG_PB, DAG_CBOR})

@@ -9,7 +9,7 @@ releases of a project, removing one may free almost nothing. So `plan_removal` w
 round, and decides what stays:
 
 1. It marks the blocks of what must stay: archives with other pins than the automatic one, those
-   that the caller spares, and those that are in use.
+   that the caller spares, and those that are in use or claimed.
 2. It goes through the other archives, the most recently used first. Each costs its complete file
    and those of its blocks that are not marked yet, so shared blocks are counted once.
 3. When the next one no longer fits, that one and all older ones are to be removed.
@@ -100,8 +100,10 @@ def trim(
             refused += 1
         # A round may take minutes, during which somebody may have opened the file.
         elif (current := archives.find(archive.sha256)) and current.used <= now - keep:
-            archives.files.delete(archive.sha256)
-            dropped, freed = dropped + 1, freed + archive.size
+            with archives.claims.deleting(archive.filename) as is_free:
+                if is_free:
+                    archives.files.delete(archive.sha256)
+                    dropped, freed = dropped + 1, freed + archive.size
     return TrimResult(dropped, freed, refused, size - freed)
 
 
@@ -168,7 +170,7 @@ def plan_removal(
     if not limit or store_size(archives) <= limit:
         return made
     marks.update()
-    in_use_since = archives.store.clock() - keep
+    in_use_since, claimed = archives.store.clock() - keep, archives.claims.names()
     kept: list[Archive] = []
     candidates: list[Archive] = []
     for archive in archives.listing():
@@ -176,7 +178,7 @@ def plan_removal(
         if is_protected:
             made.protected += archive.size
             kept.append(archive)
-        elif archive.used > in_use_since:
+        elif archive.used > in_use_since or archive.filename in claimed:
             # It stays for now, but does not count as protected: a later round can remove it.
             kept.append(archive)
         else:

@@ -71,11 +71,12 @@ class Task:
         has_settled = since is not None and time.monotonic() - since >= SETTLED
         return None if self._every is None and has_settled else self._failure
 
-    async def run(self) -> None:
+    async def run(self, before_work: Callable[[], None]) -> None:
         """Run the task until it returns, forever if it is periodic; restart it after errors."""
         if self._every is not None:
             await asyncio.sleep(min(self._every, START_DELAY))
         while True:
+            before_work()
             began = self._running_since = time.monotonic()
             try:
                 await self._work()
@@ -110,6 +111,8 @@ class Supervisor:
 
     def __init__(self) -> None:
         self.tasks: dict[str, Task] = {}
+        self.before_work: Callable[[], None] = lambda: None
+        """Called before each request, and each round of a task. Set it before the node serves."""
         self._running: set[asyncio.Task[None]] = set()
         self._reports: list[tuple[Callable[[], Mapping[str, str]], str]] = []
 
@@ -143,7 +146,7 @@ class Supervisor:
     ) -> asyncio.Task[None]:
         """Start a task. With `every`, it runs again about that many seconds after it ends."""
         task = self.tasks[name] = Task(name, work, every, longest_backoff)
-        running = asyncio.create_task(task.run(), name=name)
+        running = asyncio.create_task(task.run(self.before_work), name=name)
         self._running.add(running)
         running.add_done_callback(self._running.discard)
         return running

@@ -91,6 +91,10 @@ class Downloads:
         digest = file.sha256
         cached = self.cached(digest, file.filename)
         if target == cached or (digest and target.is_file() and hash_of(target) == digest):
+            if (part := _part_of(target)).exists():
+                # An interrupted download has left it, before the file arrived in another way.
+                with _lock(part):
+                    discard(part)
             progress(target.stat().st_size)
             return
         debug_log.cache_lookup("download", file.filename, is_hit=cached is not None)

@@ -40,6 +40,8 @@ from dpip.base.errors import (
     UsageError,
     missing_extra,
 )
+from dpip.base.system.claims import Claims, FileClaim
+from dpip.base.system.locks import is_held_by_other
 from dpip.base.units import parse_size
 from dpip.home import Home, disk_errors, prepare
 from dpip.ipfs import disk
@@ -236,10 +238,20 @@ def open_local_uploads(home: Home) -> UploadStore:
 
 @contextmanager
 def opened(home: Path) -> Iterator[Archives]:
-    """Open the store of a home, and close it in the end; errors inside are converted too."""
+    """Open the store of a home, and close it in the end; errors inside are converted too.
+
+    Until then, a claim keeps other processes from collecting the blocks that are written.
+    """
     prepare(home)
-    with ipfs_errors(), closing(DiskBlockstore(Home(home).blocks)) as store:
-        yield Archives(store, open_archives(home), is_secret=partial(is_private_archive, home))
+    paths = Home(home)
+    with (
+        ipfs_errors(),
+        FileClaim(paths.claims) as own,
+        closing(DiskBlockstore(paths.blocks)) as store,
+    ):
+        is_secret = partial(is_private_archive, home)
+        claims = Claims(paths.claims, own)
+        yield Archives(store, open_archives(home), is_secret=is_secret, claims=claims)
 
 
 def open_blocks(home: Path, max_size: float = inf) -> tuple[DiskBlockstore, bool]:
@@ -256,6 +268,11 @@ def open_blocks(home: Path, max_size: float = inf) -> tuple[DiskBlockstore, bool
             size = sum(pack.stat().st_size for pack in Home(home).packs.glob("*.pack"))
             if size > max_size:
                 raise
+            if is_held_by_other(Home(home).node_lock):
+                raise StoreDamaged(
+                    "the index of the store is damaged, and the running node has it open",
+                    hint="run `dpip node stop`, and then `dpip store verify --repair`",
+                ) from None
 
         return reindex(Home(home).blocks, time.time), True
 

@@ -351,7 +351,8 @@ def test_a_command_fails_only_for_a_blocked_release_that_it_has_installed(
     if not is_new:
         info.mkdir(parents=True)
     command = ToolCommand(["pip", "install", "--target", str(info.parent)], tmp_path, {})
-    run = checked_run.CheckedRun(command, [], admin)
+    run = checked_run.CheckedRun(command, [])
+    run.prepare(admin)
     info.mkdir(parents=True, exist_ok=True)
 
     def judge_result(judge: RulesJudge) -> DpipError | None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import argparse
-import contextlib
 import gc
 import os
 import shlex
@@ -22,7 +21,7 @@ from dpip.cli.output import print_result
 from dpip.client.node import control, on_demand, queries
 from dpip.client.setup import network, service, setup
 from dpip.home import Home
-from dpip.ipc.admin import NODE_UPSTREAM, Admin, NodeUnreachable
+from dpip.ipc.admin import NODE_UPSTREAM, Admin, NodeUnreachable, ask_if_running
 from dpip.ipc.process import RunningNode, is_locked, read_record
 from dpip.ipc.starting import locked_home
 
@@ -122,12 +121,13 @@ def _run_node(config: settings.Settings, flags: dict[str, Any], args: argparse.N
     gc.disable()
     try:
         # Before the slow imports, because the lock tells other commands to wait for this node.
-        with locked_home(config):
+        with locked_home(config) as is_lock_lost:
             from dpip.node.admin.settings import Launch  # noqa: PLC0415 - slow
             from dpip.node.run import run as run_node  # noqa: PLC0415 - slow
 
             command_table: CommandTable = args.command_table
-            return run_node(config, Launch(flags, args.background), command_table.node_builder())
+            launch = Launch(flags, args.background)
+            return run_node(config, launch, command_table.node_builder(), is_lock_lost)
     finally:
         gc.enable()
         os.umask(before)
@@ -185,15 +185,10 @@ def _restart(config: settings.Settings) -> RunningNode:
     if outdated := network.outdated_variables(config.home, os.environ):
         sys.stderr.write(f"note: the node no longer uses the saved {', '.join(outdated)}\n")
     network.save(config.home, os.environ)
-    if (admin := Admin.find(config.home)) is None:
-        with contextlib.suppress(service.NoServiceManager):
-            if service.is_installed(config.home) and not Home(config.home).is_secondary:
-                return service.start_anew(config.home)
-        return _start(config, {})
-    node = service.restart(config.home, admin, network_variables(os.environ))
+    node = service.restart(config.home, network_variables(os.environ))
     if not config.index_url and is_of_one_command(config.url):
-        upstream = Admin(config.home, node).get(NODE_UPSTREAM)
-        if not is_upstream(config, node.url, upstream):
+        upstream = ask_if_running(config.home, lambda admin: admin.get(NODE_UPSTREAM))
+        if upstream and not is_upstream(config, node.url, upstream):
             url = without_credentials(upstream["url"])
             sys.stderr.write(
                 f"warning: the node keeps its upstream {url}, while pip has another index here; to"

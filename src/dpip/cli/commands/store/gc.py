@@ -180,12 +180,10 @@ def _remove_unpinned(
     )
     # Only an idle node gives files a CID. That of `dpip mirror sync` stops before it is idle.
     for file in _new(archives, private, args.grace) if args.cache or unwanted else ():
-        if args.cache or file.sha256 in unwanted:
+        is_unwanted = args.cache or file.sha256 in unwanted
+        if is_unwanted and (args.dry_run or archives.remove_new(file, forget)):
             done.archives += 1
             done.size += file.size
-            if not args.dry_run:
-                forget(file.sha256)
-                archives.files.delete(file.sha256)
     return done, too_recent
 
 
@@ -194,7 +192,9 @@ def _trim_copies(config: settings.Settings, archives: Archives, args: argparse.N
     if args.dry_run:
         return False
     if args.cache:
-        shutil.rmtree(Home(config.home).repositories, ignore_errors=True)
+        # A running prefetch may be reading any of them.
+        if not archives.claims.names():
+            shutil.rmtree(Home(config.home).repositories, ignore_errors=True)
         _drop_cached_copies_of_uploads(archives)
     if (split := splits_cold_archives(config)) or archives.has_recipes():
         disk.trim(archives, hot_size_of(config), split=split)
@@ -310,11 +310,11 @@ def _size_limit(config: settings.Settings) -> int:
 
 
 def _new(archives: Archives, private: set[str], grace: float) -> Iterator[StoredArchive]:
-    """Yield downloads that are not in the store yet, except private and recent ones."""
-    before = archives.store.clock() - grace
+    """Yield downloads that are not in the store yet, except private, recent and claimed ones."""
+    before, claimed = archives.store.clock() - grace, archives.claims.names()
     for file in archives.new():
         is_upload = file.is_permanent or file.sha256 in private
-        if not is_upload and file.modified <= before:
+        if not is_upload and file.modified <= before and file.filename not in claimed:
             yield file
 
 

@@ -35,7 +35,7 @@ from dpip.features.guard.rules import (
     Subject,
     short_line,
 )
-from dpip.ipc.admin import Admin
+from dpip.ipc.admin import ask_if_running
 from dpip.store.databases import Databases
 from dpip.store.state import restores
 
@@ -159,7 +159,9 @@ def _reach(action: Action, subjects: Sequence[Subject], databases: Databases) ->
     if restores.is_waiting(databases.state):
         line = "This node was restored: members get this only after `dpip team resume`."
         return dict.fromkeys(subjects, line)
-    if (admin := Admin.find(home)) is None:
+    blocked = list(map(str, subjects)) if action is Action.BLOCK else []
+    private = ask_if_running(home, lambda admin: admin.post(PRIVATE_SUBJECTS, subjects=blocked))
+    if private is None:
         line = (
             "This is in the team's database, and applies on all servers that reach it."
             if databases.state.is_in_postgres
@@ -167,16 +169,14 @@ def _reach(action: Action, subjects: Sequence[Subject], databases: Databases) ->
             " `dpip node start`."
         )
         return dict.fromkeys(subjects, line)
-    if action is not Action.BLOCK:
-        return {}
-    private = set(admin.post(PRIVATE_SUBJECTS, subjects=list(map(str, subjects))))
     only = "Only members and other token holders are told, because"
+    private_subjects = set(private)
     return {
         subject: f"{only} the file is not known to be public."
         if subject.sha256
         else f"{only} the package is private or share_upstream is off."
         for subject in subjects
-        if str(subject) in private
+        if str(subject) in private_subjects
     }
 
 

@@ -18,14 +18,14 @@ from dpip.base.times import moment
 from dpip.cache.upstream_index import is_upstream, own_index_after_setup
 from dpip.cli.arguments import PACKAGE_HELP, add_json
 from dpip.cli.output import Progress, print_result
-from dpip.client.node import on_demand
+from dpip.client.node.link import NodeLink
 from dpip.client.node.servers import note_on_member, note_only_here
 from dpip.features.guard.answers import DISMISS_ALARMS, EXPLAIN, WHO_HAS
 from dpip.features.guard.commands.subjects import typed_subject
 from dpip.features.guard.copies.environments import remember_environments, used_environments
 from dpip.features.guard.rules import Subject, short_line
 from dpip.installer.places import cache as launcher_cache
-from dpip.ipc.admin import NODE_UPSTREAM, Admin
+from dpip.ipc.admin import NODE_UPSTREAM
 from dpip.simple.names import project_from_filename, version_in
 from dpip.simple.repository import FileNotFound
 from dpip.tools.uv import uv_tools
@@ -68,8 +68,8 @@ def run(args: argparse.Namespace) -> int:
 def _explain(args: argparse.Namespace, loaded: Settings) -> Result:
     """Say why a release is served or not, with its alarms."""
     refuse_file(args.subject)
-    subject, node = _release_or_subject(args.subject), on_demand.ensure_running(loaded)
-    admin = Admin(loaded.home, node)
+    subject, admin = _release_or_subject(args.subject), NodeLink(loaded).admin
+    node = admin.node
     # With PIP_INDEX_URL, the name may be one that only a company's index should hear of.
     has_other_index = not is_upstream(loaded, node.url, admin.get(NODE_UPSTREAM))
     has_other_index |= own_index_after_setup(loaded) is not None
@@ -114,7 +114,7 @@ def _release_or_subject(text: str) -> Subject:
 def _who_has(args: argparse.Namespace, loaded: Settings) -> Result:
     """Find the copies of a package. The node asks the members of its team."""
     subject = typed_subject(args.subject)
-    admin = Admin(loaded.home, on_demand.ensure_running(loaded))
+    admin = NodeLink(loaded).admin
     packed = Path(launcher_cache()).glob("packs/*")
     tools = uv_tools(os.environ).glob("*/")
     remember_environments(loaded.home, [*used_environments((), os.environ), *packed, *tools])
@@ -142,7 +142,7 @@ def _dismiss(args: argparse.Namespace, loaded: Settings) -> Result:
     if bool(args.subjects) == args.all:
         raise UsageError("name packages, or use --all", hint="`dpip status` lists the alarms")
     subjects = [str(Subject.parse(text)) for text in args.subjects]
-    admin = Admin(loaded.home, on_demand.ensure_running(loaded))
+    admin = NodeLink(loaded).admin
     dismissed = admin.post(DISMISS_ALARMS, subjects=subjects)
     note_only_here(loaded.home, "the list of alarms")
     lines = [f"Dismissed {alarm['kind']}: {alarm['message']}" for alarm in dismissed]

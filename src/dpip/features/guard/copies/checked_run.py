@@ -16,8 +16,7 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.base.errors import DpipError
-from dpip.base.pip.config import settings_on
+from dpip.base.pip.config import PipSettings, settings_on
 from dpip.base.units import short_list
 from dpip.client.command.uv_caches import CACHE_DIR_VARIABLE, caches_behind_links, project_cache
 from dpip.features.guard.copies import built_copies
@@ -51,25 +50,33 @@ _UNLESS_BUILT = "unless it was built from the source archive, this is a blocked 
 
 
 class CheckedRun:
-    """The checks around one command. Creating it cleans uv's caches, so do that before the run.
+    """The checks around one command. `caches` are the folders of uv's caches.
 
-    `caches` are the folders of uv's caches, and `admin` is the client of the node's admin API.
-    Raises UvCacheNotCleaned, PackageBlocked for an archive that the command names, and the errors
-    of the node.
+    Without a call of `prepare`, all that is installed after the run counts as new.
     """
 
-    def __init__(self, tool: ToolCommand, caches: Sequence[Path], admin: Admin) -> None:
+    def __init__(self, tool: ToolCommand, caches: Sequence[Path]) -> None:
         self._tool = tool
-        self._command = command = tool.argv
+        self._command = tool.argv
         self._caches = caches
-        refuse_named(admin, tool)
-        uv_caches = list(map(UvCache, caches))
+        self._pip_settings = PipSettings()
+        self._before: PackageInventory | None = None
+
+    def prepare(self, admin: Admin) -> None:
+        """Clean uv's caches and note what is installed, before the run.
+
+        Raises UvCacheNotCleaned, PackageBlocked for an archive that the command names, and the
+        errors of the node.
+        """
+        command = self._command
+        refuse_named(admin, self._tool)
+        uv_caches = list(map(UvCache, self._caches))
         for cache in uv_caches:
             cache.remove(cache.forbidden(NodeJudge(admin)))
         # A project page in uv's cache may list a release that is in cooldown. pip has a variable
         # that makes it ask for each page again, but uv has none, so its pages are deleted.
         if uv_caches and not _is_offline(command):
-            cooldown = _longest_cooldown(admin)
+            cooldown = admin.get(COOLDOWN)
             if cooldown:
                 for cache in uv_caches:
                     cache.remove_recent_pages(cooldown)
@@ -167,7 +174,7 @@ class CheckedRun:
 
     def _judge_old_archives(self, judge: NodeJudge) -> list[Judgement]:
         """Find the blocked files that `pip download` has not saved because they were there."""
-        if not (archives := self._before.archives()):
+        if not (archives := self._before.archives() if self._before else None):
             return []
         # Hashing all of them would take too long.
         suspects = judge.suspects(set(archives.values()))
@@ -204,6 +211,8 @@ class CheckedRun:
     def _error_for(self, blocked: Judgement) -> PackageBlocked:
         name = short_line(blocked.copy.project)
         message = f"the command has got a blocked release of {name} without the node"
+        if self._before is None:
+            message = f"{name} was blocked while the command was running"
         if not blocked.is_certain:
             message = f"dpip cannot tell whether the command has got a blocked file of {name}"
         clear_command = f"`uv cache clean {name}` or `pip cache purge`"
@@ -222,15 +231,6 @@ def _is_offline(command: Sequence[str]) -> bool:
     if any(call.has("no-offline") for call in calls):
         return False
     return settings_of_uv(command, Path.cwd(), os.environ).value("offline") is True
-
-
-def _longest_cooldown(admin: Admin) -> float:
-    """Return the seconds of the longest cooldown that applies; 0 without one."""
-    try:
-        return admin.get(COOLDOWN)
-    except DpipError:
-        # A node of an older release lacks this query. The user has been warned about that node.
-        return 0.0
 
 
 def _own_environment() -> str:

@@ -24,7 +24,7 @@ from urllib.parse import urlsplit
 
 from dpip.base.files.digest import hash_of
 from dpip.base.http.urls import filename_in, without_credentials
-from dpip.ipc.admin import AdminCommand, AdminQuery
+from dpip.ipc.admin import AdminCommand, AdminQuery, RepeatableCommand
 from dpip.simple.names import normalize, project_from_filename, version_in
 from dpip.tools.files import read_toml, table
 
@@ -127,11 +127,13 @@ def _decode_judgements(rows: list[list[Any]]) -> list[Judgement]:
 COOLDOWN: AdminQuery[float] = AdminQuery("cooldown")
 """The longest cooldown that applies, in seconds."""
 # The next three change nothing, but are POST requests: their arguments are too long for a URL.
-SUSPECTS: AdminCommand[Suspects] = AdminCommand("suspects", Suspects._make)
-FORBIDDEN_COPIES: AdminCommand[list[Judgement]] = AdminCommand(
+SUSPECTS: AdminCommand[Suspects] = RepeatableCommand("suspects", Suspects._make)
+FORBIDDEN_COPIES: AdminCommand[list[Judgement]] = RepeatableCommand(
     "forbidden_copies", _decode_judgements
 )
-EXAMINE_COPIES: AdminCommand[list[Judgement]] = AdminCommand("examine_copies", _decode_judgements)
+EXAMINE_COPIES: AdminCommand[list[Judgement]] = RepeatableCommand(
+    "examine_copies", _decode_judgements
+)
 
 
 class NodeJudge:

@@ -120,11 +120,12 @@ class PackageInventory:
             key = _PackageKey(os.path.realpath(package.path), status.st_ino, status.st_ctime_ns)
             self._packages.setdefault(key, package)
 
-    def since(self, earlier: PackageInventory) -> list[Copy]:
-        """Return the packages that were not there at an earlier moment."""
+    def since(self, earlier: PackageInventory | None) -> list[Copy]:
+        """Return the packages that were not there at an earlier moment; all, if that is unknown."""
+        known = earlier._packages if earlier else {}  # noqa: SLF001 - of the same class
         copies = []
         for key, (project, version, path, environment) in self._packages.items():
-            if key in earlier._packages:
+            if key in known:
                 continue
             if environment is None:
                 copies.append(archive_copy(path))

@@ -8,6 +8,8 @@ the node. So if the user has rules, `guarded_run` does three more things:
 - It gives pip an empty cache if pip's own may have a blocked file (`pip_cache.py`).
 - After the run, it has the node check all that the tool has installed (`checked_run.py`).
 
+A home may get its first rule while the tool runs. The last step is then taken all the same.
+
 This module is imported before each install, so it imports those two only if there are rules.
 """
 
@@ -23,9 +25,8 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.client.command.locked_hashes import hashes_in_files
 from dpip.client.command.uv_caches import caches_of_command, remember_caches
-from dpip.client.node import queries
 from dpip.features.guard.copies import environments
-from dpip.ipc.admin import Admin, AdminCommand, AdminQuery
+from dpip.ipc.admin import AdminCommand, AdminQuery, RepeatableCommand
 from dpip.store.state.rules_in_force import RulesInForce
 
 if TYPE_CHECKING:
@@ -37,7 +38,7 @@ if TYPE_CHECKING:
 
 # Operations of the admin API, by which dpip's commands talk to the node.
 WARNINGS: AdminQuery[InstallWarnings] = AdminQuery("warnings")
-SET_LOCKED_HASHES: AdminCommand[None] = AdminCommand("set_locked_hashes")
+SET_LOCKED_HASHES: AdminCommand[None] = RepeatableCommand("set_locked_hashes")
 
 
 @contextlib.contextmanager
@@ -47,14 +48,14 @@ def guarded_run(run: ToolRun) -> Iterator[None]:
         _warn_unguarded(run.settings, sorted(run.direct_indexes))
     command, home, started_at = run.command.argv, run.settings.home, time.time()
     caches = caches_of_command(run.command)
-    checked = None
+    admin, checked = run.link.admin, None
     with contextlib.ExitStack() as stack:
         if run.has_rules:
             from dpip.features.guard.copies import checked_run, pip_cache  # noqa: PLC0415 - rarely needed
 
             checked_run.keep_uv_in_own_caches(run)
-            admin = Admin(home, run.link.node)
-            checked = checked_run.CheckedRun(run.command, caches, admin)
+            checked = checked_run.CheckedRun(run.command, caches)
+            checked.prepare(admin)
             stack.enter_context(pip_cache.empty_cache_if_blocked(run, admin))
         stack.enter_context(_allowing_locked_files(run))
         yield
@@ -64,9 +65,12 @@ def guarded_run(run: ToolRun) -> Iterator[None]:
     used = environments.used_environments(command, os.environ)
     folders = environments.remember_environments(home, used)
     try:
-        # A new client, because the node may have been restarted while the tool ran.
-        admin = queries.admin(home)
-        warned = _print_warnings(admin, started_at)
+        answer = admin.get(WARNINGS, since=started_at)
+        warned = _print_warnings(answer)
+        if answer.get("has_rules") and not checked:
+            from dpip.features.guard.copies.checked_run import CheckedRun  # noqa: PLC0415 - rarely needed
+
+            checked = CheckedRun(run.command, caches)
         sent = run.report.archives
         block_error = None
         if checked:
@@ -93,11 +97,9 @@ def _warn_unguarded(settings: Settings, urls: Sequence[str]) -> None:
         )
 
 
-def _print_warnings(admin: Admin, since: float) -> set[str]:
+def _print_warnings(answer: InstallWarnings) -> set[str]:
     """Print the node's warnings about the files that it has served; return their projects."""
-    answer = admin.get(WARNINGS, since=since)
     sys.stderr.writelines(f"dpip: warning: {line}\n" for line in _warning_lines(answer["warnings"]))
-    # A node of an older release sends neither "feeds" nor "alarms".
     for line in answer["feeds"]:
         sys.stderr.write(f"dpip: warning: {line}\n")
     for alarm in answer["alarms"]:
@@ -125,10 +127,9 @@ def _warning_lines(warnings: Sequence[NoticeJson]) -> Iterator[str]:
 @contextlib.contextmanager
 def _allowing_locked_files(run: ToolRun) -> Iterator[None]:
     """Exempt the files whose hashes a command has locked from the cooldown, while it runs."""
-    home, pid = run.settings.home, os.getpid()
 
     def allow(locked: Iterable[str]) -> None:
-        queries.admin(home).post(SET_LOCKED_HASHES, pid=pid, hashes=list(locked))
+        run.link.admin.post(SET_LOCKED_HASHES, pid=os.getpid(), hashes=list(locked))
 
     # A team's server or database may set a cooldown that the local settings do not show.
     may_have_cooldown = run.settings.cooldown or run.settings.team or run.settings.database_url
@@ -142,5 +143,6 @@ def _allowing_locked_files(run: ToolRun) -> Iterator[None]:
     finally:
         if hashes:
             # An empty list ends the exemption.
+            run.link.on_restart = lambda: None
             with contextlib.suppress(DpipError):
                 allow(())

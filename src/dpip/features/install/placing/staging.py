@@ -52,8 +52,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from dpip.base.errors import DpipError
 from dpip.base.files.digest import hash_of
 from dpip.base.system.files import inherited_ownership
-from dpip.base.system.folders import ensure_folder
-from dpip.base.system.locks import is_held, writing
+from dpip.base.system.locks import is_held, writing_folder
 from dpip.base.system.places import environment_of
 from dpip.base.system.users import can_others_write
 from dpip.client.environments.target_environment import STAGING_FOLDER, is_ours
@@ -199,24 +198,23 @@ def staging(target: Path, *, is_environment: bool = True) -> Iterator[FileTransa
     folder, as with `--target /tmp`, this raises FallbackToPip.
     """
     root = target.resolve()
-    with ensure_folder(root):
+    with writing_folder(root, _LOCK):
         if not is_environment and can_others_write(root):
             raise FallbackToPip(f"other users can write to {target}")
-        with writing(root / _LOCK, delete_if_empty=True):
-            _refuse_planted_journal(root)
+        _refuse_planted_journal(root)
+        try:
+            if _roll_back(root):
+                sys.stderr.write(f"dpip: repaired {target} after an interrupted install\n")
+            (root / STAGING_FOLDER).mkdir()
+            yield FileTransaction(root)
+            (root / JOURNAL).unlink(missing_ok=True)
+        finally:
             try:
-                if _roll_back(root):
-                    sys.stderr.write(f"dpip: repaired {target} after an interrupted install\n")
-                (root / STAGING_FOLDER).mkdir()
-                yield FileTransaction(root)
-                (root / JOURNAL).unlink(missing_ok=True)
-            finally:
-                try:
-                    _roll_back(root)
-                except Stopped:
-                    # A signal has interrupted it. Later ones are ignored (`signals.py`).
-                    _roll_back(root)
-                    raise
+                _roll_back(root)
+            except Stopped:
+                # A signal has interrupted it. Later ones are ignored (`signals.py`).
+                _roll_back(root)
+                raise
 
 
 def repair(argv: Sequence[str], environ: Mapping[str, str]) -> bool:

@@ -13,8 +13,8 @@ from dpip.base import debug_log
 from dpip.base.errors import DpipError
 from dpip.base.http.credentials import Login
 from dpip.base.http.urls import index_root, split_credentials
+from dpip.base.system.claims import FileClaim
 from dpip.cli.text import printable
-from dpip.client.node import queries
 from dpip.client.proxy.own_commands import HomeNode, OwnRelay
 from dpip.features.prefetch.concerns import missing
 from dpip.features.prefetch.fetching.check import checked
@@ -28,6 +28,7 @@ from dpip.features.prefetch.reading.connections import by_connection
 from dpip.features.prefetch.stored.packages import relayed_indexes, stored_packages
 from dpip.features.prefetch.stored.repositories import StoredRepositories
 from dpip.features.team.status import ensure_current
+from dpip.home import Home
 from dpip.ipc.admin import END_COMMAND
 from dpip.resolver.stored import static_metadata
 
@@ -89,9 +90,14 @@ def print_not_offered(plans: Iterable[Plan]) -> None:
 
 
 def fetch(
-    tasks: Sequence[InstallTask], settings: Settings, *, quiet: bool, for_this_home: bool = False
+    tasks: Sequence[InstallTask],
+    settings: Settings,
+    claim: FileClaim,
+    *,
+    quiet: bool,
+    for_this_home: bool = False,
 ) -> FetchedPlans:
-    """Plan tasks, and store their files.
+    """Plan tasks, and store their files. They are added to `claim`, which the caller holds.
 
     `for_this_home`: the projects are to work offline here, and not from a snapshot. The size limit
     then leaves their files alone, and what their tools need to lock again is stored too.
@@ -101,7 +107,12 @@ def fetch(
     for connection, group in by_connection(tasks).items():
         parts.append(
             _fetch(
-                [*group.values()], settings, connection, quiet=quiet, for_this_home=for_this_home
+                [*group.values()],
+                settings,
+                connection,
+                claim,
+                quiet=quiet,
+                for_this_home=for_this_home,
             )
         )
         plans.update(zip(group, parts[-1].plans, strict=True))
@@ -119,12 +130,13 @@ def _fetch(
     tasks: Sequence[InstallTask],
     settings: Settings,
     connection: ConnectionSettings,
+    claim: FileClaim,
     *,
     quiet: bool,
     for_this_home: bool,
 ) -> FetchedPlans:
     began = time.time()
-    with _connected(tasks, settings, connection, quiet=quiet) as downloads:
+    with _connected(tasks, settings, connection, claim, quiet=quiet) as downloads:
         while True:
             plans = downloads.plan(tasks)
             if for_this_home:
@@ -143,7 +155,7 @@ def _fetch(
         notes = downloads.limits_of_locking(Plan.sum(for_locking).files)
         has_problems = any(each.is_problem for plan in plans for each in plan.concerns)
         hint = downloads.mirror_hint() if has_problems else ""
-    not_stored = tuple(queries.admin(settings.home).post(END_COMMAND, since=began))
+        not_stored = downloads.storage_errors(since=began)
     # First, because a long list of problems is cut off, and this is their reason.
     plans = [Plan(concerns=tuple(map(missing, not_stored))) + plan for plan in plans]
     if for_this_home:
@@ -154,7 +166,10 @@ def _fetch(
 def plan_without_wheels(task: InstallTask, settings: Settings, *, quiet: bool) -> Plan:
     """Plan a task through the node, but leave the wheels of indexes where they are."""
     [connection] = by_connection([task])
-    with _connected([task], settings, connection, quiet=quiet) as downloads:
+    with (
+        FileClaim(Home(settings.home).claims) as claim,
+        _connected([task], settings, connection, claim, quiet=quiet) as downloads,
+    ):
         # No page says whether an archive at a URL can be had.
         is_at_url = downloads.stored.urls.is_place_of
         while True:
@@ -166,7 +181,10 @@ def plan_without_wheels(task: InstallTask, settings: Settings, *, quiet: bool) -
 class _Downloads:
     """The downloads of one command. Each URL is tried once."""
 
-    def __init__(self, client: PrefetchClient, view: NodeView, planner: Planner) -> None:
+    def __init__(
+        self, client: PrefetchClient, view: NodeView, planner: Planner, claim: FileClaim
+    ) -> None:
+        self._claim = claim
         self.stored = view.stored
         self._client = client
         self._view = view
@@ -182,6 +200,8 @@ class _Downloads:
 
     def get(self, files: Iterable[CandidateFile]) -> bool:
         """Download the missing ones of some files; return whether there were any."""
+        files = list(files)
+        self._claim.add(file.filename for file in files)
         # Two plans may describe the file at one URL differently, as with and without its hash.
         wanted = {x.url: x for x in self.stored.missing(files) if x.url not in self._tried}
         if not wanted:
@@ -226,6 +246,10 @@ class _Downloads:
                 reasons.append(error.message)
         return tuple(reasons)
 
+    def storage_errors(self, since: float) -> tuple[str, ...]:
+        """Wait until the node has stored what it has sent; return what it has failed to store."""
+        return tuple(self._client.node.link.admin.post(END_COMMAND, since=since))
+
     def mirror_hint(self) -> str:
         """Return the advice for requests that could not reach PyPI; may be empty."""
         return self._client.relay.mirror_hint()
@@ -261,7 +285,12 @@ class _Downloads:
 
 @contextmanager
 def _connected(
-    tasks: Sequence[InstallTask], settings: Settings, connection: ConnectionSettings, *, quiet: bool
+    tasks: Sequence[InstallTask],
+    settings: Settings,
+    connection: ConnectionSettings,
+    claim: FileClaim,
+    *,
+    quiet: bool,
 ) -> Iterator[_Downloads]:
     """Connect to the node. Raises UsageError if it would not keep one of the indexes."""
     node = HomeNode(settings, ensure_current(settings))
@@ -282,4 +311,4 @@ def _connected(
         StoredRepositories(settings, node.link) as repositories,
     ):
         view = NodeView(stored, client)
-        yield _Downloads(client, view, Planner(view, repositories))
+        yield _Downloads(client, view, Planner(view, repositories), claim)

@@ -68,7 +68,7 @@ class PrefetchClient:
         *,
         quiet: bool,
     ) -> None:
-        self._node = node
+        self.node = node
         self.relay = relay
         self._credentials = credentials
         self._reading = Progress("resolving", quiet=quiet, in_logs=True)
@@ -87,7 +87,7 @@ class PrefetchClient:
 
     def url_of(self, index: str) -> str:
         """Return the URL at which an index is asked."""
-        return self._node.index_url if index == OWN else index
+        return self.node.index_url if index == OWN else index
 
     def resolver(
         self,
@@ -163,7 +163,7 @@ class PrefetchClient:
         with suppress(DpipError):
             # The node answers from the stored pages.
             self.relay.wait_for_pages()
-            return withheld_reason(self._node.settings.home, projects)
+            return withheld_reason(self.node.settings.home, projects)
         return ""
 
     def store_metadata(self, wheels: Collection[CandidateFile]) -> None:

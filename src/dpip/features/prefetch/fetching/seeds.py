@@ -23,6 +23,7 @@ from dpip.resolver.inputs import FormatControl
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+    from dpip.base.system.claims import FileClaim
     from dpip.features.prefetch.reading.needs import Machines
     from dpip.resolver.search.facts import CandidateFile
     from dpip.settings import Settings
@@ -43,6 +44,7 @@ class Seeds:
 def fetch_seeds(
     machines: Iterable[Machines],
     settings: Settings,
+    claim: FileClaim,
     *,
     quiet: bool,
     excluded: frozenset[str] = frozenset(),
@@ -57,7 +59,7 @@ def fetch_seeds(
                 tasks.append(replace(task, excluded=excluded))
     if not tasks:
         return Seeds()
-    fetched = fetch(tasks, settings, quiet=quiet, for_this_home=for_this_home)
+    fetched = fetch(tasks, settings, claim, quiet=quiet, for_this_home=for_this_home)
     records = []
     for plan in fetched.plans:
         if not any(each.is_problem for each in plan.concerns):

@@ -14,7 +14,7 @@ from dpip.base.errors import DpipError
 from dpip.base.http.urls import location_of
 from dpip.base.secrets.url_secrets import bare_url
 from dpip.cli.output import Progress
-from dpip.client.node import on_demand, queries
+from dpip.client.node import queries
 from dpip.features.prefetch.fetching.fetch import print_commits
 from dpip.features.prefetch.planning.plan import RecordedCommit
 from dpip.features.prefetch.planning.repositories import project_in
@@ -104,7 +104,7 @@ def observed_files(
     """Return the archives that the node has sent for `urls`, and store the `repositories`."""
     home = node.settings.home
     # The node answers this when the pages that it has relayed are in the catalog.
-    queries.proxy_plan(home, on_demand.ensure_running(node.settings).url, plan_headers(()))
+    node.link.ask(lambda running: queries.proxy_plan(home, running.url, plan_headers(())))
     files, problems = [], []
     with Databases(home) as databases, opened(home) as archives:
         routes = databases.routes()

@@ -26,7 +26,8 @@ from dpip.cli.arguments import add_json, duration, whole_project
 from dpip.cli.output import Table, print_result
 from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
-from dpip.client.node import changes, on_demand, queries
+from dpip.client.node import changes
+from dpip.client.node.link import NodeLink
 from dpip.client.node.servers import note_on_member, on_the_server
 from dpip.features.private import changes as private_changes
 from dpip.features.private.answers import TEAM_PACKAGES, TOKEN_USES, NewToken, TeamPackages
@@ -300,8 +301,7 @@ def _packages_of_team() -> TeamPackages:
     loaded = settings.load()
     if not loaded.team:
         return {"files": [], "unavailable": []}
-    on_demand.ensure_running(loaded)
-    return queries.admin(loaded.home).get(TEAM_PACKAGES)
+    return NodeLink(loaded).admin.get(TEAM_PACKAGES)
 
 
 def _log(private: PrivatePackages, args: argparse.Namespace) -> None:

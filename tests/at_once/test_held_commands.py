@@ -1,0 +1,99 @@
+"""The index holds a long command at one of its steps, while another command runs to its end."""
+
+import contextlib
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from tests.at_once.commands import DISTURBING, LARGE, LONG, SMALL, Command
+from tests.lib.waiting import until
+
+from dpip.home import Home
+
+pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
+
+STEPS = {
+    "page": "/simple/desk/",
+    "metadata": f"/packages/{LARGE.filename}.metadata",
+    "file": f"/packages/{LARGE.filename}",
+}
+BLOCK = Command("block lamp --why malware")
+
+
+@contextlib.contextmanager
+def held(index, path, command):
+    """Run a command until it asks for a path, or has ended. Yield its future."""
+    reached, released = threading.Event(), threading.Event()
+
+    def hold(seen):
+        if seen.path == path:
+            reached.set()
+            released.wait()
+
+    index.script = hold
+    with ThreadPoolExecutor() as threads:
+        running = threads.submit(command)
+        try:
+            until(lambda: reached.is_set() or running.done())
+            yield running
+        finally:
+            released.set()
+
+
+def wait_until_small_file_is_stored(user, running):
+    until(lambda: running.done() or any(Home(user.data).whole_archives.rglob(SMALL.filename)))
+
+
+@pytest.mark.full_except(
+    "install-file-block",
+    "uv-file-restart",
+    "prefetch-file-stop",
+    "snapshot-file-gc",
+    "wheelhouse-file-again",
+)
+@pytest.mark.parametrize("other", ["block", "gc", "stop", "restart", "again"])
+@pytest.mark.parametrize("step", STEPS)
+@pytest.mark.parametrize("name", LONG)
+def test_the_result_is_that_of_one_of_the_two_orders(user, index, name, step, other):
+    command, out = LONG[name], user.project / "out"
+    with (
+        ThreadPoolExecutor() as threads,
+        held(index, STEPS[step], lambda: command.run(user, out)) as running,
+    ):
+        if step == "file" and name in {"prefetch", "snapshot", "wheelhouse"}:
+            wait_until_small_file_is_stored(user, running)
+        second = threads.submit((DISTURBING | {"block": BLOCK}).get(other, command).run, user, out)
+        # The same command waits for the same answer.
+        if other != "again":
+            second.result()
+    first, second = running.result(), second.result()
+
+    assert second.returncode == 0, second.stderr
+    assert "Traceback" not in first.stderr
+    if other == "block" and first.returncode:
+        assert first.returncode == 1, first.stderr
+        assert "lamp" in first.stdout + first.stderr
+        assert "blocked" in first.stdout + first.stderr
+    else:
+        assert first.returncode == 0, first.stdout + first.stderr + user.log()
+        assert command.is_right(out, first), first.stdout + first.stderr
+    if other == "block" and command.installs and index.count(STEPS[step]):
+        assert first.returncode == 1, "the block was made before the install had ended"
+    assert not user.json("store", "verify")["findings"]
+
+
+def test_the_size_limit_spares_what_a_running_snapshot_has_downloaded(user, index):
+    user.dpip("config", "set", "store_size", "1kB")
+    out = user.project / "out"
+    with held(index, STEPS["file"], lambda: LONG["snapshot"].run(user, out)) as running:
+        wait_until_small_file_is_stored(user, running)
+        # The limit removes only files that have a CID, which the node gives them when it is idle.
+        user.dpip("store", "pin", SMALL.filename)
+        user.dpip("store", "unpin", SMALL.filename)
+        assert SMALL.filename not in user.json("store", "gc", "--grace", "0")["over_limit"]
+    assert running.result().returncode == 0, running.result().stderr
+    assert (
+        index.count(f"/packages/{SMALL.filename}")
+        - index.count(f"/packages/{SMALL.filename}.metadata")
+        == 1
+    )
