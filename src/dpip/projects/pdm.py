@@ -20,8 +20,8 @@ from dpip.projects.keys import PDM_VARIABLES, KeyEffect
 from dpip.projects.model import (
     Indexes,
     NamedIndex,
+    PartSelection,
     ProjectTool,
-    Selection,
     repeated,
 )
 from dpip.tools.files import (
@@ -52,10 +52,7 @@ class _Pdm(ProjectTool):
     install_command = ("install", "--group=:all")
     upgrade_command = "pdm update --no-sync"
     package_switch = "distribution"
-    keys_that_fetch_more = (
-        *(("plugins",), ("options",)),
-        *(("scripts", "pre_install"), ("scripts", "post_install")),
-    )
+    keys_that_fetch_more = (("options",), ("scripts", "pre_install"), ("scripts", "post_install"))
     keys_with_groups = ("dev-dependencies",)
 
     def is_configured_in(self, folder: Path, pyproject: Table) -> bool:
@@ -161,7 +158,7 @@ class _Pdm(ProjectTool):
     def default_groups(self, pyproject: Table, groups: list[str]) -> list[str]:
         return groups
 
-    def selecting_options(self, selection: Selection, groups: Collection[str]) -> list[str]:
+    def selecting_options(self, selection: PartSelection, groups: Collection[str]) -> list[str]:
         # pdm's `--without` would turn all extras on, and so the groups are named one by one.
         named = repeated("--group", (*sorted(groups), *selection.extras))
         return named if groups else ["--prod", *named]

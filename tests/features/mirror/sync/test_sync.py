@@ -23,6 +23,7 @@ from dpip.features.mirror.sync.sync import Sync
 from dpip.simple.model import Project
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 from dpip.store.catalog.catalog import Catalog
+from dpip.store.catalog.coverage import missing_files
 from dpip.store.catalog.records import PageRecord
 
 
@@ -226,7 +227,7 @@ def test_missing_file_is_reported(follower: Follower) -> None:
     follower.release("a", "1.0", 1)
     follower.mirror.index.files.clear()
     assert follower.sync().failed == 1
-    [lacking] = follower.mirror.catalog.missing_files(9)
+    [lacking] = missing_files(follower.mirror.catalog, 9)
     assert lacking.filename == "a-1.0-py3-none-any.whl"
     assert lacking.filename in follower.worklist.failing(9)[0].problem
 
@@ -244,12 +245,15 @@ def test_full_disk_stops_the_sync(follower: Follower, monkeypatch: pytest.Monkey
     assert follower.sync().done == 1
 
 
-def test_empty_project_list_deletes_nothing(follower: Follower) -> None:
+@pytest.mark.parametrize("has_other_project", [False, True])
+def test_a_list_without_any_mirrored_project_deletes_nothing(follower, has_other_project):
     follower.release("a", "1.0", 1)
-    follower.sync()
+    follower.sync({"allow": ["a*"]})
     follower.mirror.index.pages.clear()
+    if has_other_project:
+        follower.release("b", "1.0", 1)
     for _ in range(5):
-        assert follower.sync().failed == 1
+        assert follower.sync({"allow": ["a*"]}).failed == 1
         follower.mirror.clock.time += 100
     assert follower.listed("a")
     assert not coverage(follower.mirror.catalog).complete

@@ -13,6 +13,7 @@ from tests.lib.wheels import wheel
 
 from dpip import projects
 from dpip.base.errors import UsageError
+from dpip.base.http.credentials import Login
 from dpip.base.http.urls import index_root
 from dpip.base.pip.indexes import public_index
 from dpip.features.prefetch.reading import search
@@ -447,6 +448,8 @@ def backend(name: str, *requires: str) -> str:
         ("setup.py", "dist.fetch_build_eggs(['a'])\nsetup()", "wheel", "the code in setup.py"),
         ("setup.py", "from helper import setup\nsetup()", "wheel", "the code in setup.py"),
         ("pyproject.toml", backend("maturin", "maturin"), "maturin", "the backend maturin"),
+        ("pyproject.toml", backend("poetry.masonry.api", "poetry"), "poetry", ""),
+        ("pyproject.toml", backend("flit_core.buildapi", "flit_core", "oil"), "oil", ""),
         ("pyproject.toml", backend("flit_core.buildapi", "flit_core"), "flit-core", ""),
         (
             "pyproject.toml",
@@ -537,6 +540,7 @@ FLAT = "[[tool.uv.index]]\nurl = 'https://links.example/'\nformat = 'flat'\n"
         (LOCKED | {".python-version": "pypy3.10"}, "", "chosen for CPython"),
         (LOCKED | OLD_VENV, "", ""),
         (HASHED | {"pyproject.toml": OF_PDM}, "", ""),
+        (HASHED | {"pyproject.toml": f"{OF_PDM}\n[tool.pdm]\nplugins = ['a']"}, "", ""),
         (HASHED | {"pyproject.toml": f"{OF_PDM}\nnew = []"}, "", "changed since it was locked"),
         (HASHED | {"pyproject.toml": f"{OF_PDM}\n[tool.pdm.workspace]\nmembers = ['a']"}, "", ""),
         ({"pyproject.toml": APP + FLAT}, "", "a newer version on an index wins"),
@@ -604,7 +608,7 @@ def test_a_project_does_not_get_the_password_of_the_users_index(
             f'[[index]]\nname = "{name}"\nurl = "https://{host}.example"',
         )
     [task] = read([tmp_path / "clone"])
-    assert task.needs.credentials == {"https://company.example/": ("", "s3cret")}
+    assert task.needs.credentials == {"https://company.example/": Login("", "s3cret")}
 
 
 def test_a_password_in_a_variable_is_only_for_the_chosen_project(
@@ -617,7 +621,7 @@ def test_a_password_in_a_variable_is_only_for_the_chosen_project(
         write(folder / "requirements.txt", "demo")
         write(folder / "uv.toml", f'[[index]]\nname = "my-index"\nurl = "https://{host}.example"')
     credentials = [task.needs.credentials for task in read([tmp_path])]
-    assert credentials == 2 * [{"https://company.example/": ("", "s3cret")}]
+    assert credentials == 2 * [{"https://company.example/": Login("", "s3cret")}]
 
 
 def test_a_folder_of_pythons_that_cannot_be_read_has_none(tmp_path: Path) -> None:
