@@ -93,7 +93,9 @@ PDM_RESOLUTION_KEYS = _effects(
 """The keys of `[tool.pdm.resolution]`. Any other stops."""
 PDM_VARIABLES = _effects(
     {
-        KeyEffect.OBEYED: "PDM_IGNORE_STORED_INDEX PDM_PYPI_PASSWORD PDM_PYPI_URL PDM_PYPI_USERNAME",
+        KeyEffect.OBEYED: """
+            PDM_IGNORE_STORED_INDEX PDM_PYPI_PASSWORD PDM_PYPI_URL PDM_PYPI_USERNAME
+        """,
         KeyEffect.STOPS: "PDM_NO_BINARY PDM_ONLY_BINARY PDM_OVERRIDE PDM_PREFER_BINARY",
     }
 )
