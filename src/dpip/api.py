@@ -154,7 +154,7 @@ def resolve(
         exclude_newer: Ignore files uploaded after a date or time (ISO 8601), or within an age
             such as "7 days".
         offline: Use only what is cached or stored in the home.
-        no_config: Go on without the settings of pip, uv or a project that dpip cannot obey.
+        no_config: Ignore uv's settings outside of projects, and those that dpip cannot obey.
 
     Raises:
         ResolutionImpossible: There is no solution. `message` explains why, and `hint` says what to
