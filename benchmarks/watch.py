@@ -1,4 +1,4 @@
-"""What `dpip peers events --follow -r` costs, and how soon it reports a team's block. Needs Linux.
+"""What `dpip outdated --follow` costs, and how soon it reports a team's block. Needs Linux.
 
     make bench-watch
     python -m benchmarks.watch --minutes 60
@@ -47,7 +47,7 @@ def command(home: Path, *argv: str) -> str:
 @contextmanager
 def watcher(home: Path, file: Path) -> Iterator[subprocess.Popen[str]]:
     """Yield the command once it has made its first report, which has one line."""
-    argv = [sys.executable, "-m", "dpip", "peers", "events", "--follow", "-r", str(file)]
+    argv = [sys.executable, "-m", "dpip", "outdated", "--follow", "-r", str(file)]
     environ = os.environ | {"DPIP_HOME": str(home)}
     with subprocess.Popen(argv, env=environ, stdout=subprocess.PIPE, text=True) as process:
         try:

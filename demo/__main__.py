@@ -320,7 +320,7 @@ def watch(machine: Machine) -> None:
         machine.environ["DPIP_PAGE_MAX_AGE"] = "1"
         stack.enter_context(machine.node())
         (machine.folder / "requirements.txt").write_text("lamp==1.0\n")
-        machine.output("peers", "events", "-r", "requirements.txt")
+        machine.output("outdated", "-r", "requirements.txt")
         write_bot(machine.folder, machine.ask("peers", "status")["rid"], machine.url)
         heard = stack.enter_context(machine.background("python", "-u", "bot.py"))
 
@@ -333,7 +333,7 @@ def watch(machine: Machine) -> None:
         wait_for("the page", lambda: find_event(machine, "orn:pypi.project:lamp"))
         machine.show("block", "lamp==0.9", "--why", "flickers")
         result("bot: " + wait_for("the block", partial(heard, "block:")))
-        command = "dpip", "peers", "events", "--follow", "-r", "requirements.txt"
+        command = "dpip", "outdated", "--follow", "-r", "requirements.txt"
         reported = stack.enter_context(machine.background(*command))
         say("lamp 1.1 is released")
         index.release("lamp", "1.1")

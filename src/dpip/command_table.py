@@ -44,6 +44,10 @@ if TYPE_CHECKING:
 COMMANDS: dict[str, tuple[str, str]] = {
     "run": ("cli.commands.run", "Run uv, pdm or another tool through the node"),
     "resolve": ("features.resolve.commands", "Resolve requirements and write a lock file"),
+    "outdated": (
+        "features.watch.commands",
+        "Show which locked releases are blocked, yanked or out of date",
+    ),
     "prefetch": ("features.prefetch.commands", "Fetch what projects need to be installed offline"),
     "snapshot": (
         "features.snapshots.commands",
@@ -69,10 +73,6 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "node service": ("cli.commands.node.service", "Start the node at login"),
     "config": ("cli.commands.config", "Show and change settings"),
     "peers": ("features.peers.commands", "List, add and remove peers"),
-    "peers events": (
-        "features.watch.commands",
-        "Show the latest changes, or what has happened to the packages of a lock file",
-    ),
     "invite": ("features.team.commands", "Print an invitation to the team of this node"),
     "join": ("features.team.commands", "Use the cache, packages and rules of a team"),
     "leave": ("features.team.commands", "Leave the team, and undo what `join` has changed"),

@@ -263,7 +263,7 @@ NO_EXIT = """
     index refresh, index remove, index use, invite, ipfs add, ipfs car import, ipfs key export,
     ipfs key gen, ipfs key import, ipfs key list, ipfs key rm, ipfs ls, join, leave, mirror init,
     mirror status, node logs, node migrate, node open, node recover, node restore,
-    node service uninstall, node stop, peers add, peers events, peers list, peers remove,
+    node service uninstall, node stop, outdated, peers add, peers events, peers list, peers remove,
     peers status, prefetch, private delete, private extend, private give-back, private import,
     private list, private log, private token add, private token list, private token remove,
     private trust add, private trust list, private trust remove, private yank, rules allow,

@@ -143,6 +143,7 @@ COMMANDS: dict[str, list[str]] = {
     "ipfs key import": ["key {url}"],
     "ipfs key export": ["{url}"],
     "ipfs key rm": ["{url}"],
+    "outdated": ["", "-r {url}"],
     "peers": [""],
     "peers add": ["{url}"],
     "peers list": [""],

@@ -180,7 +180,7 @@ def test_an_expired_token_is_named_and_what_was_prefetched_stays(machine, compan
     assert error.returncode
     assert "login" in error.stderr
     assert "malware" not in error.stderr
-    watched = machine.dpip("peers", "events", "-r", "requirements.txt", code=None)
+    watched = machine.dpip("outdated", "-r", "requirements.txt", code=None)
     assert "deleted" not in watched.stdout
     machine.dpip("prefetch", "--check")
     machine.dpip("install", "lamp", DPIP_OFFLINE="1")

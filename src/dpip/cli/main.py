@@ -31,7 +31,15 @@ _RUN_USERS_CODE = frozenset({"run", "install", "download", "wheel", "lock"})
 """Commands that run programs or builds for the user, which get PATH as it is."""
 
 _HELP: dict[str, tuple[str, ...]] = {
-    "Install and resolve": ("install", "run", "resolve", "prefetch", "snapshot", "pack"),
+    "Install and resolve": (
+        "install",
+        "run",
+        "resolve",
+        "outdated",
+        "prefetch",
+        "snapshot",
+        "pack",
+    ),
     "This machine": ("setup", "doctor", "status", "node", "config", "store"),
     "Teams and peers": ("invite", "join", "leave", "team", "peers"),
     "Rules": ("block", "rules"),

@@ -209,7 +209,7 @@ class ProjectTool:
     install_command: tuple[str, ...] = ()
     """The subcommand that installs a project, and its options for all extras and groups."""
     upgrade_command = ""
-    """The command that locks another release of the package whose name follows it."""
+    """The command that locks and installs another release of the package whose name follows it."""
     package_switch = ""
     """The key in its table of pyproject.toml that says whether the project is built."""
     keys_that_fetch_more: tuple[tuple[str, ...], ...] = ()

@@ -49,7 +49,7 @@ class _Pdm(ProjectTool):
     index_tables: Mapping[str, tuple[str, ...]] = {PROJECT_FILE: ("tool", "pdm", "source")}
     own_files = ("pdm.toml", ".pdm.toml")
     install_command = ("install", "--group=:all")
-    upgrade_command = "pdm update --no-sync"
+    upgrade_command = "pdm update"
     package_switch = "distribution"
     keys_that_fetch_more = (("options",), ("scripts", "pre_install"), ("scripts", "post_install"))
     keys_with_groups = ("dev-dependencies",)

@@ -28,7 +28,7 @@ class _Pipenv(ProjectTool):
     index_tables: Mapping[str, tuple[str, ...]] = {PIPENV.project_file: ("source",)}
     index_variables = ("PIPENV_PYPI_MIRROR",)
     own_files = (PIPENV.project_file,)
-    upgrade_command = "pipenv upgrade"
+    upgrade_command = "pipenv update"
 
     def declared(self, path: Path, document: Table) -> list[NamedIndex]:
         sources = super().declared(path, document)

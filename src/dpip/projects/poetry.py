@@ -47,7 +47,7 @@ class _Poetry(ProjectTool):
     index_tables: Mapping[str, tuple[str, ...]] = {PROJECT_FILE: ("tool", "poetry", "source")}
     own_files = ("poetry.toml",)
     install_command = ("install", "--all-extras", "--all-groups")
-    upgrade_command = "poetry update --lock"
+    upgrade_command = "poetry update"
     package_switch = "package-mode"
     keys_that_fetch_more = (("requires-plugins",), ("build-constraints",))
     keys_with_groups = ("group", "dev-dependencies")

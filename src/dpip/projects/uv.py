@@ -59,7 +59,7 @@ class _Uv(ProjectTool):
         PROJECT_FILE: ("tool", "uv", "index"),
     }
     install_command = ("sync", "--all-packages", "--all-extras", "--all-groups")
-    upgrade_command = "uv lock --upgrade-package"
+    upgrade_command = "uv sync --upgrade-package"
     package_switch = "package"
 
     def has_indexes_in(self, folder: Path, pyproject: Table) -> bool:

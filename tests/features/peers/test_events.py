@@ -136,7 +136,7 @@ def cause_public_events(office: AnyNode, index: FixtureIndex, printed: Callable[
     (locked := office.home.parent / "requirements.txt").write_text("flask==3.1.0\n")
     index.projects["flask"][0] = wheel("flask", "3.1.0", yanked="")
     index.add("flask", wheel("flask", "3.3.0"))
-    assert dpip("peers", "events", "-r", str(locked), DPIP_HOME=str(office.home)).returncode == 1
+    assert dpip("outdated", "-r", str(locked), DPIP_HOME=str(office.home)).returncode == 1
     until(lambda: "new release: flask 3.3.0\n" in printed())
     until(lambda: "yanked: flask/flask-3.1.0-py3-none-any.whl\n" in printed())
     command(office, "index", "publish")

@@ -151,7 +151,7 @@ def test_a_deleted_release_comes_with_the_command_that_leaves_it(
     index.projects["lamp"].pop()
     said = machine.dpip("prefetch", code=1).stdout
     assert "lamp 2.0: the release is deleted" in said
-    assert "run `uv lock --upgrade-package lamp`" in said
+    assert "run `dpip run -- uv sync --upgrade-package lamp`" in said
 
 
 @pytest.mark.parametrize("line", ["python=2.7", "python"])

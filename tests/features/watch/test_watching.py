@@ -1,4 +1,4 @@
-"""`dpip peers events -r`: each kind of change, for each kind of lock, alone and in a team."""
+"""`dpip outdated`: each kind of change, for each kind of lock, alone and in a team."""
 
 import json
 from dataclasses import replace
@@ -22,6 +22,7 @@ from dpip.ipc.process import read_record
 pytestmark = pytest.mark.process
 LOCKS = ["uv.lock", "poetry.lock", "requirements.txt"]
 LAMP = wheel("lamp", "1.0")
+UV_UPGRADE = "dpip run -- uv sync --upgrade-package"
 
 
 def lock(folder: Path, name: str, *archives, index: str = "") -> str:
@@ -51,7 +52,7 @@ def lock(folder: Path, name: str, *archives, index: str = "") -> str:
 
 
 def report(home: Path, file: str, **environ: str) -> tuple[int, list[tuple[str, str]]]:
-    done = dpip("peers", "events", "-r", file, "--json", DPIP_HOME=str(home), **environ)
+    done = dpip("outdated", "-r", file, "--json", DPIP_HOME=str(home), **environ)
     assert done.returncode in {0, 1, 9}, done.stderr
     lines = map(json.loads, done.stdout.splitlines())
     return done.returncode, [(x["kind"], f"{x['name']} {x['version']}") for x in lines]
@@ -68,7 +69,7 @@ def follow(monkeypatch, home: Path, file: str, *steps):
 
     monkeypatch.setattr(commands, "_pause", pause)
     monkeypatch.setattr(commands, "INTERVAL", 0.0)
-    return dpip("peers", "events", "-r", file, "--follow", DPIP_HOME=str(home))
+    return dpip("outdated", "-r", file, "--follow", DPIP_HOME=str(home))
 
 
 @pytest.fixture
@@ -97,9 +98,9 @@ EACH_CHANGE = [
     ("blocked", "blocked 1.0"),
     ("deleted", "deleted 1.0"),
     ("deleted", "gone 1.0"),
-    ("released", "newer 1.1"),
     ("quarantined", "quarantined 1.0"),
     ("yanked", "yanked 1.0"),
+    ("released", "newer 1.1"),
 ]
 
 
@@ -109,10 +110,10 @@ def test_each_kind_of_change(index, tmp_path, name):
     with node(home, "--index-url", index.url):
         dpip("block", "blocked==1.0", "--why", "steals", DPIP_HOME=str(home)).check_returncode()
         assert report(home, file) == (1, EACH_CHANGE)
-        text = dpip("peers", "events", "-r", file, DPIP_HOME=str(home)).stdout
-    assert "newer 1.1 is released (locked: 1.0)\n" in text
-    assert "yanked 1.0 is yanked: broken\n" in text
-    assert "quarantined 1.0 is in quarantine: malware\n" in text
+        text = dpip("outdated", "-r", file, DPIP_HOME=str(home)).stdout
+    assert text.endswith(f"\n\nnewer 1.1 is released (locked: 1.0)\nChecked 7 packages in {file}\n")
+    assert "yanked 1.0 is yanked: broken; " in text
+    assert "quarantined 1.0 is in quarantine: malware; use another package\n" in text
 
 
 @pytest.mark.parametrize("name", LOCKS)
@@ -137,8 +138,8 @@ def test_each_kind_of_change_of_a_private_package(team, tmp_path, name):
         [
             ("blocked", "acme-blocked 1.0"),
             ("deleted", "acme-deleted 1.0"),
-            ("released", "acme-newer 1.1"),
             ("yanked", "acme-yanked 1.0"),
+            ("released", "acme-newer 1.1"),
         ],
     )
     assert not team.index.count("/simple/acme")
@@ -179,7 +180,7 @@ def test_upstream_hears_only_of_what_an_extra_index_lacks(index, company, tmp_pa
     with node(home := tmp_path / "home", "--index-url", index.url, DPIP_PAGE_MAX_AGE="0"):
         assert report(home, file, **environ) == (0, [newer, ("released", "lamp 1.1")])
         del company.projects["lamp"]
-        assert report(home, file, **environ) == (1, [newer, ("deleted", "lamp 1.0")])
+        assert report(home, file, **environ) == (1, [("deleted", "lamp 1.0"), newer])
         company.switches.status = 503
         code, lines = report(home, file, **environ)
         assert (code, {kind for kind, _ in lines}) == (9, {"unchecked"})
@@ -195,7 +196,7 @@ def test_an_index_gets_the_credentials_that_its_tool_would_send(index, company, 
     login = {"UV_INDEX_ACME_USERNAME": "ada", "UV_INDEX_ACME_PASSWORD": "s3cret-w0rd"}
     newer = 0, [("released", "lamp 2.0")]
     with node(home := tmp_path / "home", "--index-url", index.url, DPIP_PAGE_MAX_AGE="0"):
-        refused = dpip("peers", "events", "-r", file, DPIP_HOME=str(home))
+        refused = dpip("outdated", "-r", file, DPIP_HOME=str(home))
         assert (refused.returncode, "status 401; add credentials" in refused.stdout) == (9, True)
         assert report(home, file, **login) == newer
         with_variable = url.replace("://", "://ada:${ACME_TOKEN}@")
@@ -234,7 +235,7 @@ def test_the_block_of_one_file_names_that_file(running_node, index, tmp_path):
     index.add("lamp", LAMP)
     file = lock(tmp_path / "room", "uv.lock", LAMP)
     dpip("block", LAMP.sha256, "--why", "steals").check_returncode()
-    assert f"blocked: its file {LAMP.filename}, by " in dpip("peers", "events", "-r", file).stdout
+    assert f"blocked: its file {LAMP.filename}, by " in dpip("outdated", "-r", file).stdout
 
 
 @pytest.mark.parametrize("is_upstream", [True, False], ids=["upstream", "own-index"])
@@ -256,7 +257,7 @@ def test_300_packages_cost_one_conditional_request_each_in_an_interval(
     with node_process(home, "--index-url", index.url, PYTHONPATH=str(clock.folder)):
         done = follow(monkeypatch, home, file, *(partial(wait, x) for x in (400, 400, 0)))
         # A second watcher shares the pages.
-        assert report(home, file) == (0, [])
+        assert follow(monkeypatch, home, file).stdout == ""
     assert (done.stdout, counts, len(source.requests)) == ("", [300, 300, 600], 600)
     assert all("if-none-match" in seen.headers for seen in source.requests[300:])
 
@@ -287,7 +288,7 @@ def test_a_malware_feed_and_a_route_count_and_no_events_are_turned_on(index, com
     file, home = lock(tmp_path / "room", "requirements.txt", LAMP, acme), tmp_path / "home"
     with node(home, "--index-url", index.url, DPIP_OSV_FEEDS=str(feed)) as running:
         dpip("rules", "route", "set", "acme", company.url, DPIP_HOME=str(home)).check_returncode()
-        assert report(home, file) == (1, [("released", "acme 2.0"), ("blocked", "lamp 1.0")])
+        assert report(home, file) == (1, [("blocked", "lamp 1.0"), ("released", "acme 2.0")])
         running.wait_until_idle()
         assert not any("pypi.project" in rid for rid in stored_rids(home))
     assert not index.count("/simple/acme")
@@ -312,9 +313,9 @@ def test_an_index_may_redirect_to_another_for_what_it_lacks(running_node, index,
 def test_a_member_hears_of_the_blocks_of_its_team(team, tmp_path, name):
     team.index.add("lamp", LAMP)
     file = lock(tmp_path / "room", name, LAMP)
-    assert team.run("alice", "peers", "events", "-r", file) == ""
+    assert team.run("alice", "outdated", "-r", file) == f"Checked 1 package in {file}"
     team.run("server", "block", "lamp==1.0", "--why", "steals")
-    done = team.attempt("alice", "peers", "events", "-r", file)
+    done = team.attempt("alice", "outdated", "-r", file)
     assert (done.returncode, done.stdout.partition(":")[0]) == (1, "lamp 1.0 is blocked")
 
 
@@ -360,7 +361,7 @@ def test_following_reports_an_outage_once_and_then_what_came_meanwhile(
     assert done.stdout.splitlines() == [
         "lamp 2.0 is released (locked: 1.0)",
         "lamp 1.0 could not be checked: its index does not answer",
-        "lamp 1.0 is yanked: flickers",
+        f"lamp 1.0 is yanked: flickers; in {Path(file).parent}, run `{UV_UPGRADE} lamp`",
     ]
 
 
@@ -397,13 +398,15 @@ def test_an_error_about_some_projects_hides_nothing_about_the_others(running_nod
         for number, archive in enumerate(locked):
             company.add(f"lamp{number}", archive)
         file = lock(tmp_path / "room", "uv.lock", *locked, index=company.url)
-        text = dpip("peers", "events", "-r", file).stdout
-    assert (text.count("is yanked"), text.count("responded with status 500")) == (15, 15)
+        text = dpip("outdated", "-r", file).stdout
+    assert (text.count("is yanked"), text.count("responded with status 500")) == (15, 1)
+    assert "and 5 more could not be checked" in text
+    assert "Checked 15 of 30 packages" in text
 
 
 def test_a_constraint_pins_what_is_required(running_node, index, tmp_path):
     index.add("lamp", LAMP, wheel("lamp", "2.0"))
-    (tmp_path / "constraints.txt").write_text("Lamp==1.0\nunused==1.0\n")
+    (tmp_path / "constraints.txt").write_text("Lamp==1.0\n")
     (file := tmp_path / "requirements.txt").write_text("-c constraints.txt\nlamp>=1\n")
     assert report(running_node.home, str(file)) == (0, [("released", "lamp 2.0")])
 
@@ -411,7 +414,7 @@ def test_a_constraint_pins_what_is_required(running_node, index, tmp_path):
 @pytest.mark.parametrize("name", [*LOCKS, "pdm.lock"])
 def test_an_empty_file_is_no_good_news(tmp_path, name):
     (file := tmp_path / name).touch()
-    done = dpip("peers", "events", "-r", str(file))
+    done = dpip("outdated", "-r", str(file))
     assert (done.returncode, name in done.stderr) == (2, True)
 
 

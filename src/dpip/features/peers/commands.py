@@ -47,6 +47,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     remove.add_argument("argument", metavar="PEER", help="RID, the hash at its end, or URL")
     actions.add_parser("status", help="Show this node's identity and what it stores")
+    events = actions.add_parser("events", help="Show the latest changes")
+    events.add_argument("--follow", action="store_true", help="Print new changes until Ctrl-C")
+    events.add_argument(
+        "-n", type=int, default=20, metavar="N", help="Number of changes to show (default: 20)"
+    )
     add_json(parser, *actions.choices.values())
 
 
@@ -62,6 +67,8 @@ def run(args: argparse.Namespace) -> int:
             print_result({"removed": rid}, f"Removed {rid}", as_json=args.json)
         case "status":
             _status(settings_in_force(config), _state(config), args)
+        case "events":
+            _print_events(config, args)
         case _:
             _list(settings_in_force(config), _state(config), args)
     return 0
@@ -160,8 +167,7 @@ def _subscription(incoming: str | None, outgoing: str | None) -> str:
     return ", ".join(strings) or "not subscribed"
 
 
-def print_events(config: Settings, args: argparse.Namespace) -> None:
-    """Print the latest changes, for `dpip peers events`."""
+def _print_events(config: Settings, args: argparse.Namespace) -> None:
     inspection = _state(config)
     last = inspection.before_latest(args.n)
     while True:

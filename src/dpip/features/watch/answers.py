@@ -7,6 +7,7 @@ from typing import Literal, NamedTuple, TypedDict
 from dpip.ipc.admin import AdminCommand, AdminQuery, RepeatableCommand
 
 Kind = Literal["released", "yanked", "deleted", "quarantined", "blocked", "unchecked"]
+GONE_BAD = frozenset({"yanked", "deleted", "quarantined", "blocked"})
 NO_ANSWER = "its index does not answer"
 
 
@@ -32,6 +33,8 @@ class LockedRelease(NamedTuple):
     """Whether the next index counts if one has the project, but not this release."""
     unknown_place: str = ""
     """A further place from which it may come, and which is no index that can be asked."""
+    is_local: bool = False
+    """Whether it comes from a path or a URL and not from an index, so that only rules apply."""
 
 
 class LockFinding(TypedDict):
@@ -42,12 +45,21 @@ class LockFinding(TypedDict):
     version: str
     locked: str
     reason: str
+    hint: str
+    """How to move off a bad release. The node has one only if no other release would help."""
+
+
+class FileFinding(LockFinding):
+    """A finding with the file that pins the release, as the command prints it."""
+
+    file: str
 
 
 class LockCheck(TypedDict):
     """The findings about some releases. They are complete only if no page is due."""
 
-    findings: list[LockFinding]
+    findings: list[list[LockFinding]]
+    """Those of each release, in the order of the request."""
     due: list[list[str]]
     """The pages of other indexes that the command has to request, each as index and name."""
 

@@ -1,42 +1,46 @@
-"""`dpip peers events`: the node's latest changes, or with `-r` those of a lock file's packages."""
+"""`dpip outdated`: reads the files, has the node check their releases, and keeps doing so."""
 
 from __future__ import annotations
 
+import os
 import sys
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip import settings
 from dpip.base.errors import DpipError, NotRunning, UsageError
 from dpip.base.files.cache_directory import state as file_state
-from dpip.base.units import counted
 from dpip.cli.arguments import add_json
 from dpip.cli.output import print_result
-from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
 from dpip.client.node import users
 from dpip.client.node.link import NodeLink
 from dpip.client.proxy.own_commands import HomeNode
-from dpip.features.peers.commands import print_events
+from dpip.features.guard.copies.copies import NodeJudge
+from dpip.features.guard.copies.environments import remember_environments, used_environments
+from dpip.features.guard.copies.installs import copies_in
 from dpip.features.team.status import ensure_current
-from dpip.features.watch.answers import CHECK_LOCKED, RULES_VERSION
-from dpip.features.watch.findings import describe, finding
-from dpip.features.watch.locks import read_locked
+from dpip.features.watch.answers import CHECK_LOCKED, GONE_BAD, RULES_VERSION
+from dpip.features.watch.findings import finding
+from dpip.features.watch.locks import nearest_locks, read_locked
 from dpip.features.watch.other_indexes import request_pages
+from dpip.features.watch.report import print_findings, summary
 from dpip.ipc.admin import Admin
 from dpip.projects.files import ProjectFiles
+from dpip.projects.upgrades import advice_to_upgrade
 from dpip.store.catalog.file_records import UNVERIFIED
 
 if TYPE_CHECKING:
     import argparse
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Sequence
 
-    from dpip.features.watch.answers import LockedRelease, LockFinding
+    from dpip.features.watch.answers import FileFinding, LockedRelease, LockFinding
+    from dpip.features.watch.locks import WatchedLock
     from dpip.settings import Settings
 
-GONE_BAD, UNCHECKED = 1, 9
-"""Exit codes."""
+EXIT_GONE_BAD, EXIT_UNCHECKED = 1, 9
 BATCH = 32
 """Releases in one request to the node, which must answer within a minute."""
 POLL = 2.0
@@ -58,43 +62,66 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         default=[],
         type=Path,
         metavar="FILE",
-        help="Report new releases, yanks and blocks of what this lock or requirements file pins",
+        help="Check this lock or requirements file (default: the project's); can be repeated",
     )
     parser.add_argument("--follow", action="store_true", help="Print new changes until Ctrl-C")
-    parser.add_argument(
-        "-n", type=int, default=20, metavar="N", help="Number of changes to show (default: 20)"
-    )
     add_json(parser)
 
 
 def run(args: argparse.Namespace) -> int:
-    """Print the changes; returns the exit code."""
+    """Print the findings; returns the exit code."""
     config = settings.load()
-    if not args.requirement:
-        print_events(config, args)
-        return 0
-    watched = _WatchedFiles(args.requirement, config)
+    paths = list(dict.fromkeys(args.requirement)) or nearest_locks(Path.cwd())
+    watched = _WatchedFiles(paths, config)
     if args.follow:
         _follow(watched, config, as_json=args.json)
     with users.unregistering(config.home):
-        findings = watched.check(ensure_current(config).admin)
-    _print(findings, as_json=args.json)
-    if not (findings or args.json):
-        print_summary(f"Nothing has happened to {counted(len(watched.releases), 'locked release')}")
-    kinds = {found["kind"] for found in findings} - {"released"}
-    return GONE_BAD if kinds - {"unchecked"} else UNCHECKED if kinds else 0
+        admin = ensure_current(config).admin
+        findings = watched.check(admin, confirms=True)
+        _report_environments(config.home, admin, findings)
+    print_findings(findings, names_files=len(paths) > 1, as_json=args.json)
+    watched.note_omissions()
+    if not args.json:
+        names = {release.name for release in watched.releases}
+        print_result(None, summary(names, findings, list(map(str, paths))), as_json=False)
+    kinds = {found["kind"] for found in findings}
+    if kinds & GONE_BAD:
+        return EXIT_GONE_BAD
+    has_unread_lines = any(lock.has_unread_lines for lock in watched.locks.values())
+    return EXIT_UNCHECKED if "unchecked" in kinds or has_unread_lines else 0
+
+
+def _report_environments(home: Path, admin: Admin, findings: Sequence[FileFinding]) -> None:
+    """Show the node this folder's environments, so that `who-has` sees a bad release go."""
+    environments = remember_environments(home, used_environments((), os.environ))
+    if names := {found["name"] for found in findings if found["kind"] in GONE_BAD}:
+        copies = [copy for copy in copies_in(environments) if copy.project in names]
+        with suppress(DpipError):
+            NodeJudge(admin).examine(copies, seen_at={}, are_new=False)
 
 
 class _WatchedFiles:
     """The releases in some files. Raises UsageError."""
 
     def __init__(self, paths: Sequence[Path], config: Settings) -> None:
-        self._paths = paths
+        self.paths = paths
         self._config = config
         self._states: dict[Path, object] = {}
         self._last_seen: dict[Path, object] = {}
         self._logins: dict[str, str] = {}
-        self.releases = self._read()
+        self.locks = self._read()
+
+    @property
+    def releases(self) -> list[LockedRelease]:
+        """The releases of all files, each once."""
+        return sorted({release for lock in self.locks.values() for release in lock.releases})
+
+    def note_omissions(self) -> None:
+        """Say in one line for each file what it has besides the pins that can be checked."""
+        for path, lock in self.locks.items():
+            if lock.omissions:
+                line = f"note: not checked in {path}: {'; '.join(lock.omissions)}"
+                sys.stderr.write(f"{printable(line)}\n")
 
     def reread(self) -> bool:
         """Return whether a file has changed. An invalid one, as during a merge, changes nothing."""
@@ -105,39 +132,56 @@ class _WatchedFiles:
             return False
         self._states = states
         try:
-            self.releases = self._read()
+            self.locks = self._read()
         except UsageError as error:
             sys.stderr.write(f"warning: {error.message}; its earlier contents are watched\n")
+        else:
+            self.note_omissions()
         return True
 
-    def _read(self) -> list[LockedRelease]:
+    def _read(self) -> dict[Path, WatchedLock]:
         files = ProjectFiles()
-        states: dict[Path, object] = {path: file_state(str(path)) for path in self._paths}
-        locked = [read_locked(path, files, self._config) for path in self._paths]
+        states: dict[Path, object] = {path: file_state(str(path)) for path in self.paths}
+        locks = {path: read_locked(path, files, self._config) for path in self.paths}
         self._states = {path: file_state(str(path)) for path in files.texts} | states
-        self._logins = {root: url for each in locked for root, url in each.logins.items()}
-        return sorted({release for each in locked for release in each.releases})
+        self._logins = {root: url for lock in locks.values() for root, url in lock.logins.items()}
+        return locks
 
-    def check(self, admin: Admin) -> list[LockFinding]:
-        """Return what has happened to the releases. Raises DpipError if the node does not say."""
-        findings: list[LockFinding] = []
-        for start in range(0, len(self.releases), BATCH):
+    def check(self, admin: Admin, *, confirms: bool) -> list[FileFinding]:
+        """Return what has happened to the releases. Raises DpipError if the node does not say.
+
+        With `confirms`, the indexes are asked even for pages that are fresh.
+        """
+        releases = self.releases
+        answers: list[list[LockFinding]] = []
+        for start in range(0, len(releases), BATCH):
             try:
-                findings += self._check(admin, self.releases[start : start + BATCH])
+                answers += self._check(admin, releases[start : start + BATCH], confirms=confirms)
             except DpipError as error:
                 if not start:
                     raise
                 # What was found before must not be lost.
-                findings += (finding("unchecked", x, error.message) for x in self.releases[start:])
+                answers += ([finding("unchecked", x, error.message)] for x in releases[start:])
                 break
-        # Several files may lock the same release.
-        return list({describe(found): found for found in findings}.values())
+        by_release = dict(zip(releases, answers, strict=True))
+        findings = (
+            _with_file(found, path)
+            for path, lock in self.locks.items()
+            for release in sorted(lock.releases)
+            for found in by_release[release]
+        )
+        # A file may pin a release several times, as for different platforms.
+        return list({_key(found): found for found in findings}.values())
 
-    def _check(self, admin: Admin, releases: Sequence[LockedRelease]) -> list[LockFinding]:
+    def _check(
+        self, admin: Admin, releases: Sequence[LockedRelease], *, confirms: bool
+    ) -> list[list[LockFinding]]:
         since = time.time()
         requested: dict[str, str] = {}
         while True:
-            answer = admin.post(CHECK_LOCKED, releases=releases, requested=requested, since=since)
+            answer = admin.post(
+                CHECK_LOCKED, releases=releases, requested=requested, since=since, confirms=confirms
+            )
             if not answer["due"]:
                 return answer["findings"]
             node = HomeNode(self._config, NodeLink(self._config, admin.node))
@@ -145,6 +189,18 @@ class _WatchedFiles:
                 names = {name for of_index, name in answer["due"] if of_index == index}
                 login = self._logins.get(index.removesuffix(UNVERIFIED), "")
                 requested |= request_pages(node, index, names, login)
+
+
+def _with_file(found: LockFinding, path: Path) -> FileFinding:
+    """Add the file to a finding, and for a bad release the way to replace it there."""
+    hint = found["hint"]
+    if found["kind"] in GONE_BAD and not hint:
+        hint = advice_to_upgrade(path, found["name"])
+    return {**found, "hint": hint, "file": str(path)}
+
+
+def _key(found: FileFinding) -> tuple[str, ...]:
+    return found["file"], found["kind"], found["name"], found["version"], found["locked"]
 
 
 class _FollowedNode:
@@ -178,7 +234,8 @@ class _FollowedNode:
 def _follow(watched: _WatchedFiles, config: Settings, *, as_json: bool) -> None:
     """Print each finding when it appears, until the user ends the command."""
     node = _FollowedNode(config)
-    known: dict[tuple[str, ...], LockFinding] = {}
+    known: dict[tuple[str, ...], FileFinding] = {}
+    watched.note_omissions()
     version, due, failure = "", 0.0, ""
     while True:
         try:
@@ -186,8 +243,10 @@ def _follow(watched: _WatchedFiles, config: Settings, *, as_json: bool) -> None:
             before, version = version, admin.get(RULES_VERSION)
             if watched.reread() or version != before or time.monotonic() >= due:
                 with users.unregistering(config.home):
-                    findings = watched.check(admin)
-                known = _report_new(known, findings, as_json=as_json)
+                    findings = watched.check(admin, confirms=False)
+                new = [found for found in findings if _key(found) not in known]
+                print_findings(new, names_files=len(watched.paths) > 1, as_json=as_json)
+                known = _still_known(known, findings)
                 due, failure = time.monotonic() + min(INTERVAL, config.page_max_age), ""
         except DpipError as error:
             if error.message != failure:
@@ -200,20 +259,11 @@ def _pause() -> None:
     time.sleep(POLL)
 
 
-def _report_new(
-    known: dict[tuple[str, ...], LockFinding], findings: Iterable[LockFinding], *, as_json: bool
-) -> dict[tuple[str, ...], LockFinding]:
-    """Print the findings that are not `known`, and return those that are from now on."""
-    now: dict[tuple[str, ...], LockFinding] = {
-        (x["kind"], x["name"], x["version"], x["locked"]): x for x in findings
-    }
-    _print((found for key, found in now.items() if key not in known), as_json=as_json)
+def _still_known(
+    known: dict[tuple[str, ...], FileFinding], findings: Sequence[FileFinding]
+) -> dict[tuple[str, ...], FileFinding]:
+    """Return the findings that count as reported from now on."""
     # An outage does not end what was reported, or that would be reported again afterwards.
-    unchecked = {found["name"] for found in now.values() if found["kind"] == "unchecked"}
-    return {key: found for key, found in known.items() if found["name"] in unchecked} | now
-
-
-def _print(findings: Iterable[LockFinding], *, as_json: bool) -> None:
-    for found in findings:
-        print_result(found, printable(describe(found)), as_json=as_json)
-    sys.stdout.flush()
+    unchecked = {found["name"] for found in findings if found["kind"] == "unchecked"}
+    kept = {key: found for key, found in known.items() if found["name"] in unchecked}
+    return kept | {_key(found): found for found in findings}

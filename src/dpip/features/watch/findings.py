@@ -24,7 +24,13 @@ def finding(kind: Kind, locked: LockedRelease, reason: str = "", version: str = 
         "version": version or locked.version,
         "locked": locked.version,
         "reason": reason,
+        "hint": "",
     }
+
+
+def project_finding(kind: Kind, locked: LockedRelease, reason: str = "") -> LockFinding:
+    """Return a finding that holds for all releases of a project, so that no upgrade helps."""
+    return {**finding(kind, locked, reason), "hint": "use another package"}
 
 
 def files_of(locked: LockedRelease, files: Iterable[File]) -> list[File]:
@@ -60,13 +66,3 @@ def newer_release(locked: LockedRelease, files: Iterable[File]) -> LockFinding |
     ]
     newest = max(versions, default=have)
     return finding("released", locked, version=str(newest)) if newest > have else None
-
-
-def describe(found: LockFinding) -> str:
-    """Return a line such as "flask 3.1.3 is released (locked: 3.1.2)"."""
-    release = f"{found['name']} {found['version']}"
-    if found["kind"] == "released":
-        return f"{release} is released (locked: {found['locked']})"
-    state = {"unchecked": "could not be checked", "quarantined": "is in quarantine"}
-    line = f"{release} {state.get(found['kind'], 'is ' + found['kind'])}"
-    return f"{line}: {found['reason']}" if found["reason"] else line

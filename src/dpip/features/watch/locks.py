@@ -1,43 +1,54 @@
-"""The releases that lock files and requirements files pin. Paths and URLs are left out."""
+"""Finds a project's lock files, and reads which releases those and requirements files pin."""
 
 from __future__ import annotations
 
 import os
 import re
-import sys
 from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
+from packaging.version import InvalidVersion, Version
+
 from dpip import projects
 from dpip.base.errors import UsageError
+from dpip.base.files.upwards import upwards
 from dpip.base.http.connection_settings import Identity
 from dpip.base.http.credentials import Login
-from dpip.base.http.urls import index_root, is_on_web, path_of, split_credentials
+from dpip.base.http.urls import filename_in, index_root, is_on_web, path_of, split_credentials
 from dpip.base.pip.config import connection_settings, install_settings
 from dpip.base.pip.indexes import is_public_index
 from dpip.base.secrets.url_secrets import bare_url, expand_variables
+from dpip.base.units import short_list, shortened
 from dpip.client.node.own_urls import own_urls
 from dpip.features.prefetch.reading.indexes import with_indexes
 from dpip.features.prefetch.reading.needs import Needs
+from dpip.features.prefetch.reading.search import find
 from dpip.features.watch.answers import LockedRelease
 from dpip.projects.files import ProjectFiles
 from dpip.projects.indexes import credentials_in_variables
 from dpip.projects.lookup import tool_of
 from dpip.projects.pip_settings import read_pip_settings
+from dpip.projects.without_builds import read_everything
 from dpip.resolver.inputs import sources_of
-from dpip.simple.names import project_from_filename
+from dpip.simple.filenames import release_of
 from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.file_records import UNVERIFIED
+from dpip.tools import TOOLS, is_lock
+from dpip.tools.files import PROJECT_FILE
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
+    from collections.abc import Collection, Iterable, Iterator, Sequence
 
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.base.http.own_urls import OwnUrls
     from dpip.projects.model import Indexes
     from dpip.projects.project import UserProject
+    from dpip.resolver.formats.requirements_txt import Inputs
     from dpip.settings import Settings
+
+
+_REQUIREMENTS = "requirements.txt"
 
 
 class WatchedLock(NamedTuple):
@@ -45,6 +56,10 @@ class WatchedLock(NamedTuple):
 
     releases: list[LockedRelease]
     logins: dict[str, str]
+    omissions: list[str]
+    """A phrase for each part of the file that names no release to check."""
+    has_unread_lines: bool
+    """Whether one of those is an error, which may hide pins."""
 
 
 class _Pin(NamedTuple):
@@ -56,6 +71,27 @@ class _Pin(NamedTuple):
     """As they are written; "" is PyPI."""
     other_places: Sequence[str] = ()
     """Pages of --find-links, and hosts of files."""
+    is_local: bool = False
+    """Whether it comes from a path or a URL."""
+
+
+def nearest_locks(folder: Path) -> list[Path]:
+    """Return the lock files of the project in or above a folder, else its requirements file.
+
+    Raises UsageError if it has neither.
+    """
+    names = (*(tool.lock_name for tool in TOOLS if tool.lock_format), PROJECT_FILE, _REQUIREMENTS)
+    if marker := next(filter(os.path.isfile, upwards(folder, *names)), None):
+        files = [Path(os.path.relpath(marker.with_name(name), folder)) for name in names]
+        # For a member of a workspace, this finds the lock file at the root.
+        paths = [project.path for project in find(filter(os.path.isfile, files)).projects]
+        locks = [path for path in paths if is_lock(path.name)]
+        if found := locks or [path for path in paths if path.name == _REQUIREMENTS]:
+            return found
+    raise UsageError(
+        f"found no lock file and no {_REQUIREMENTS} for {marker.parent if marker else folder}",
+        hint="lock the project, or name a file with -r; `pip freeze` writes one for an environment",
+    )
 
 
 def read_locked(path: Path, files: ProjectFiles, settings: Settings) -> WatchedLock:
@@ -64,9 +100,22 @@ def read_locked(path: Path, files: ProjectFiles, settings: Settings) -> WatchedL
     of_pip = install_settings("", os.environ) if is_for_pip else ()
     project = projects.read(path, files, pip=read_pip_settings(of_pip, ProjectFiles(), os.environ))
     needs = with_indexes(Needs(), project)
-    pins = list((_of_requirements if project.lock is None else _of_lock)(project, needs.indexes))
-    if not pins and project.lock is None:
-        raise UsageError(f"{path} pins no release of an index", hint="name its lock file")
+    omissions: list[str] = []
+    errors: list[str] = []
+    pins: list[_Pin] = []
+    if project.lock is None:
+        # Unlike `project.requirements`, this keeps the URLs of archives.
+        read = read_everything(path, files, None, with_archives=True, pip=project.pip)
+        parts = [inputs for inputs, _ in read]
+        for inputs in parts:
+            pins += _requirement_pins(inputs, project, needs.indexes)
+            errors += (line for line in inputs.problems if line not in inputs.dynamic)
+        if not pins:
+            message = errors[0] if errors else f"{path} pins no release"
+            raise UsageError(message, hint="" if errors else "lock it, and name the lock file")
+        omissions = _omissions(parts, {pin.name for pin in pins})
+    else:
+        pins = list(_lock_pins(project, needs.indexes))
     if not (pins or files.text(path).strip()):
         raise UsageError(f"{path} is empty", hint="lock the project again")
 
@@ -90,6 +139,7 @@ def read_locked(path: Path, files: ProjectFiles, settings: Settings) -> WatchedL
             is_on_default_index=not usual.isdisjoint(pin.indexes),
             searches_all=project.lock is not None or needs.indexes.strategy != "first-index",
             unknown_place=_shown(unknown[0]) if unknown else "",
+            is_local=pin.is_local,
         )
         releases.append(release)
     logins = credentials_in_variables(path.absolute().parent, os.environ) | dict(needs.credentials)
@@ -99,7 +149,8 @@ def read_locked(path: Path, files: ProjectFiles, settings: Settings) -> WatchedL
     for url in written:
         if (root := index_root(url)) and (login := split_credentials(url)[1]) and "${" not in url:
             logins[root] = Login(*login, logins.get(root, Login()).authenticate)
-    return WatchedLock(releases, {root: login.url_of(root) for root, login in logins.items()})
+    login_urls = {root: login.url_of(root) for root, login in logins.items()}
+    return WatchedLock(releases, login_urls, omissions, has_unread_lines=bool(errors))
 
 
 def _is_default_index(url: str, own: OwnUrls) -> bool:
@@ -123,7 +174,7 @@ def _shown(url: str) -> str:
         return "an invalid URL"
 
 
-def _of_lock(project: UserProject, indexes: Indexes) -> Iterator[_Pin]:
+def _lock_pins(project: UserProject, indexes: Indexes) -> Iterator[_Pin]:
     assert project.lock is not None
     # An index with a variable may be any, and the lock's reader cannot name it.
     unnamed = [
@@ -131,12 +182,14 @@ def _of_lock(project: UserProject, indexes: Indexes) -> Iterator[_Pin]:
         for x in indexes.asked
         if indexes.is_for_locked or x.is_default or "$" in x.url or _is_pypi(x.url)
     ]
-    linked = _linked_names(project) if indexes.is_for_locked else set()
+    linked = _linked_releases(project) if indexes.is_for_locked else set()
     for package in (*project.lock.packages, *project.lock.others):
-        if not package.version or package.url or package.name in linked:
-            continue
+        if not package.version or (package.url and not package.archive):
+            continue  # A repository or a folder may be a fork, and is no release.
         pin = _Pin(package.name, package.version, package.hashes, [package.index])
-        if not package.index:
+        if package.archive or _is_linked(pin, linked):
+            yield pin._replace(indexes=(), is_local=True)
+        elif not package.index:
             places = _link_pages(project, indexes) if indexes.is_for_locked else []
             if all(map(_is_pypi, unnamed)):
                 places += (
@@ -147,30 +200,41 @@ def _of_lock(project: UserProject, indexes: Indexes) -> Iterator[_Pin]:
             yield pin._replace(indexes=(), other_places=[package.index])
         elif is_on_web(package.index):
             yield pin
+        else:
+            yield pin._replace(indexes=(), is_local=True)
 
 
-def _of_requirements(project: UserProject, indexes: Indexes) -> Iterator[_Pin]:
-    linked, pages = _linked_names(project), _link_pages(project, indexes)
-    asked, rule = [x.url for x in indexes.asked], indexes.rule
-    for inputs, _ in project.requirements:
-        if inputs.problems:
-            raise UsageError(str(inputs.problems[0]))
-        constraints = [x for x in inputs.constraints if _version_in(x.requirement.specifier)]
-        for given in inputs.requirements:
-            wanted = given.requirement
-            sources = sources_of(wanted.name, inputs.sources)
-            is_local = inputs.no_index or wanted.name in linked
-            if wanted.url or is_local or any(x.url for x in sources):
-                continue
-            pinning = [given]
-            if not _version_in(wanted.specifier):
-                pinning = [x for x in constraints if x.requirement.name == wanted.name]
-            if not pinning:
-                sys.stderr.write(f"note: {wanted.name} is not pinned, so it is not watched\n")
-            urls = [x.index for x in sources] or rule.indexes_for(wanted.name, asked)
-            for each in pinning:
-                version = _version_in(each.requirement.specifier)
-                yield _Pin(wanted.name, version, each.hashes, urls, () if sources else pages)
+def _requirement_pins(inputs: Inputs, project: UserProject, indexes: Indexes) -> Iterator[_Pin]:
+    """Yield each pin that an install may take. A constraint may be for an indirect dependency."""
+    linked, pages = _linked_releases(project), _link_pages(project, indexes)
+    asked = [index.url for index in indexes.asked]
+    archives = [*inputs.local_wheels, *(source.url for source in inputs.sources)]
+    for given in (*inputs.requirements, *inputs.constraints, *inputs.overrides):
+        wanted = given.requirement
+        sources = sources_of(wanted.name, inputs.sources)
+        archives.append(wanted.url)
+        is_replaced = wanted.name in inputs.excluded and wanted.name not in inputs.linked
+        if wanted.url or is_replaced or any(source.url for source in sources):
+            continue
+        if version := _version_in(wanted.specifier):
+            urls = [x.index for x in sources] or indexes.rule.indexes_for(wanted.name, asked)
+            pin = _Pin(wanted.name, version, given.hashes, urls, () if sources else pages)
+            is_local = inputs.no_index or _is_linked(pin, linked)
+            yield pin._replace(indexes=(), is_local=True) if is_local else pin
+    for archive in filter(None, archives):
+        filename = filename_in(archive) if is_on_web(archive) else Path(archive).name
+        if release := release_of(filename):
+            yield _Pin(release[0], str(release[1]), (), (), is_local=True)
+
+
+def _omissions(parts: Sequence[Inputs], pinned: Collection[str]) -> list[str]:
+    """Return what some requirements have besides pins, each thing once."""
+    required = {given.requirement.name for inputs in parts for given in inputs.requirements}
+    unpinned = sorted(required.difference(pinned, [""]))
+    lines = [line for inputs in parts for line in (*inputs.problems, *inputs.not_on_index)]
+    lines += (f"{x.name or 'a line'} is from git" for inputs in parts for x in inputs.repositories)
+    omissions = [f"{short_list(unpinned)} (not pinned)"] if unpinned else []
+    return [*omissions, *shortened(list(dict.fromkeys(lines)), limit=3)]
 
 
 def _version_in(specifier: str) -> str:
@@ -188,11 +252,17 @@ def _link_pages(project: UserProject, indexes: Indexes) -> list[str]:
     return [*flat, *filter(is_on_web, project.settings.find_links)]
 
 
-def _linked_names(project: UserProject) -> set[str | None]:
-    """Return the projects that have files in the folders of --find-links. These are paths."""
-    names: set[str | None] = set()
+def _linked_releases(project: UserProject) -> set[tuple[str, Version] | None]:
+    """Return the releases that have files in the folders of --find-links."""
+    releases: set[tuple[str, Version] | None] = set()
     for link in project.settings.find_links:
         with suppress(OSError, ValueError):
             folder = path_of(link) if link.startswith("file:") else Path(link)
-            names.update(project_from_filename(file.name) for file in folder.iterdir())
-    return names
+            releases.update(release_of(file.name) for file in folder.iterdir())
+    return releases
+
+
+def _is_linked(pin: _Pin, linked: Collection[tuple[str, Version] | None]) -> bool:
+    with suppress(InvalidVersion):
+        return (pin.name, Version(pin.version)) in linked
+    return False

@@ -23,6 +23,8 @@ if TYPE_CHECKING:
 
     from dpip.client.proxy.own_commands import HomeNode
 
+_HEADERS = {"Accept": ACCEPT, "Cache-Control": "max-age=0"}
+"""The node has found these pages due, so it must not answer from its store."""
 AT_ONCE = 8
 SLOW_FAILURE = 3.0
 """Seconds. After such a failure the other pages are skipped, because hundreds of time-outs would
@@ -46,7 +48,7 @@ def request_pages(node: HomeNode, index: str, names: Collection[str], login: str
             return failures[0]
         start = time.monotonic()
         try:
-            with transport.send(Request(url, {"Accept": ACCEPT})) as response:
+            with transport.send(Request(url, _HEADERS)) as response:
                 is_stale = "warning" in response.headers
                 reason = NO_ANSWER if is_stale else _reason_of(response.status, root)
                 if response.status < 500 and not is_stale:

@@ -1,7 +1,8 @@
 """The node's side: it looks at the page of each locked release as an installer would get it.
 
-A page is requested only when it is stale, so any number of watchers cost an index no more than one
-installer does. An outage leaves a release unchecked, and is never taken for a deletion.
+A single check has the index confirm each page. With `--follow`, a page is requested only when it is
+stale, so any number of watchers cost an index no more than one installer does. An outage leaves a
+release unchecked, and is never taken for a deletion.
 """
 
 from __future__ import annotations
@@ -27,13 +28,13 @@ from dpip.features.watch.answers import (
     LockedRelease,
     page_url,
 )
-from dpip.features.watch.findings import files_of, finding, newer_release, yank_of
+from dpip.features.watch.findings import files_of, finding, newer_release, project_finding, yank_of
 from dpip.node.for_commands.page_explanation import explain_page, outcomes
 from dpip.node.index.extended_pages import ExtendedPages
 from dpip.node.interfaces.service import Service
 from dpip.simple.answers import IndexAnswer, IndexResponse, Stored, judge
 from dpip.simple.model import File
-from dpip.simple.page import PageRequest
+from dpip.simple.page import Freshness, PageRequest
 from dpip.simple.repository import ProjectExcluded, ProjectNotFound
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.file_records import OWN_INDEX, UNVERIFIED
@@ -55,10 +56,14 @@ OFFLINE = "the node is offline"
 
 @dataclass(frozen=True, slots=True)
 class _Round:
-    """The pages of other indexes that a command has `requested` since a time, and those `due`."""
+    """The pages of other indexes that a command has `requested` since a time, and those `due`.
+
+    With `confirms`, no page counts that is older than that time.
+    """
 
     requested: dict[str, str]
     since: float
+    confirms: bool
     due: list[list[str]] = field(default_factory=list)
 
 
@@ -67,7 +72,7 @@ class _Unchecked(Exception):
 
 
 class WatchService(Service):
-    """Answers `dpip peers events -r`."""
+    """Answers `dpip outdated`."""
 
     def __init__(self, core: NodeCore, guards: GuardsByIndex) -> None:
         self._core = core
@@ -84,15 +89,14 @@ class WatchService(Service):
         return f"{self._guards.main.policy.version} {self._core.changes.count}"
 
     async def _check_all(
-        self, releases: list[Any], requested: dict[str, str], since: float
+        self, releases: list[Any], requested: dict[str, str], since: float, *, confirms: bool
     ) -> LockCheck:
         # Until then, a name may be a private one of the team.
         await self._core.rule_checks.require()
         await self._guards.main.policy.wait_for_feeds()
-        this = _Round(requested, since)
+        this = _Round(requested, since, confirms)
         checks = (self._check(x, this) for x in msgspec.convert(releases, list[LockedRelease]))
-        findings = [found for findings in await asyncio.gather(*checks) for found in findings]
-        return {"findings": findings, "due": this.due}
+        return {"findings": await asyncio.gather(*checks), "due": this.due}
 
     async def _check(self, locked: LockedRelease, this: _Round) -> list[LockFinding]:
         try:
@@ -101,7 +105,7 @@ class WatchService(Service):
             return [finding("unchecked", locked, "that is no valid version")]
         async with self._turns:
             try:
-                findings = await self._by_indexes(locked, this)
+                findings = [] if locked.is_local else await self._by_indexes(locked, this)
             except _Unchecked as doubt:
                 findings = [finding("unchecked", locked, str(doubt))]
             except DpipError as error:
@@ -122,7 +126,7 @@ class WatchService(Service):
             fnmatchcase(name, pattern) for pattern in routes.patterns()
         )
         if is_routed or routes.extends(name):
-            return await self._by_own_index(locked)
+            return await self._by_own_index(locked, this)
         is_on_default, found = locked.is_on_default_index, None
         others = list(locked.indexes)
         for key in others:
@@ -156,15 +160,19 @@ class WatchService(Service):
                 " name its source with `dpip rules route set`"
             )
         if is_on_default:
-            return await self._by_own_index(locked)
+            return await self._by_own_index(locked, this)
         return found or [finding("deleted", locked)]
 
     def _has_listed(self, key: str, locked: LockedRelease) -> bool:
         gone = self._core.stored.catalog.for_index(key).tombstones(locked.name)
         return bool(files_of(locked, (File(x.filename, "") for x in gone if x.was_listed)))
 
-    def _is_fresh(self, key: str, record: PageRecord) -> bool:
+    def _is_fresh(self, key: str, record: PageRecord, this: _Round) -> bool:
         """Return whether a page is within `page_max_age`, or the longer time of its index."""
+        if record.confirmed_at >= this.since:
+            return True
+        if this.confirms:
+            return False
         age = time.time() - record.confirmed_at
         if age < self._core.settings.page_max_age:
             return age >= 0
@@ -181,7 +189,7 @@ class WatchService(Service):
             raise _Unchecked("it has another index; run `dpip config unset cache_extra_indexes`")
         await self._core.pages.writes.finish(name)
         record = self._core.stored.catalog.for_index(key).page_record(name)
-        if record and (record.confirmed_at >= this.since or self._is_fresh(key, record)):
+        if record and self._is_fresh(key, record, this):
             last = IndexResponse(name, page_url(key, name), record.http_status)
             if not record.absent or judge(last, Stored.NO_PAGE) is IndexAnswer.NO_PROJECT:
                 return record
@@ -198,17 +206,19 @@ class WatchService(Service):
 
         return await pages.filter(stored(), key, request)
 
-    async def _by_own_index(self, locked: LockedRelease) -> list[LockFinding]:
+    async def _by_own_index(self, locked: LockedRelease, this: _Round) -> list[LockFinding]:
         core, request = self._core, PageRequest(locked.name, is_for_explanation=True)
         record = core.stored.catalog.page_record(locked.name)
-        if record and record.source == DEFAULT_SOURCE and self._is_fresh(OWN_INDEX, record):
+        if record and record.source == DEFAULT_SOURCE and self._is_fresh(OWN_INDEX, record, this):
             request = replace(request, confirmed_since=record.confirmed_at)
+        elif this.confirms:
+            request = replace(request, freshness=Freshness.RELOADED)
         try:
             page = await ExtendedPages(core.pages, core.index.routes).get(request)
         except ProjectNotFound as error:
             if isinstance(error, ProjectExcluded) or core.settings.offline:
                 raise
-            return [finding("deleted", locked)]
+            return [project_finding("deleted", locked)]
         if core.settings.offline:
             raise _Unchecked(OFFLINE)
         if page.is_stale or page.is_outage:
@@ -250,7 +260,11 @@ def _by_rules(guard: Guard, locked: LockedRelease) -> LockFinding | None:
             if notice := each.block(locked.version, filename, sha256):
                 reason = notice.message.partition(" is blocked ")[2]
                 if each is rules and rules.quarantine:
-                    return finding("quarantined", locked, short_line(rules.quarantine.reason))
+                    return project_finding(
+                        "quarantined", locked, short_line(rules.quarantine.reason)
+                    )
+                if each.block():
+                    return project_finding("blocked", locked, reason)
                 if not each.block(locked.version):
                     reason = f"its file {filename or sha256}, {reason}"
                 return finding("blocked", locked, reason)

@@ -17,11 +17,11 @@ from dpip.features.prefetch import platforms
 from dpip.features.prefetch.concerns import Concern, ConcernKind, missing
 from dpip.features.prefetch.planning.plan import PackageSet, Plan, PlannedPackage, by_filename
 from dpip.features.prefetch.planning.view import order_for_locked
-from dpip.features.prefetch.reading.advice import advice_to_upgrade
 from dpip.features.prefetch.reading.pythons import without_stand_ins
 from dpip.features.prefetch.stored.index import project_for_hash
 from dpip.features.prefetch.stored.offered import IndexOrder
 from dpip.projects.lookup import tool_of
+from dpip.projects.upgrades import advice_to_upgrade
 from dpip.projects.without_builds import not_fetched
 from dpip.resolver.inputs import PROJECT_FILE, fragment
 from dpip.resolver.search.facts import ProjectPage, UnavailableFact

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.secrets.url_secrets import hide_secrets
-from dpip.projects.lookup import project_tool, tool_of
+from dpip.projects.lookup import tool_of
 from dpip.projects.uv import script_of
 
 if TYPE_CHECKING:
@@ -24,15 +24,6 @@ def advice_to_lock(path: Path) -> str:
     if path.parent.resolve() == Path.cwd():
         return f"run `{name} lock`"
     return f"run `{name} lock` in {path.parent}"
-
-
-def advice_to_upgrade(lock: Path, package: str) -> str:
-    """Return how to move a lock file to another release of a package."""
-    command = project_tool(lock).upgrade_command
-    if not command or script_of(lock):
-        return f"lock another release of {package}"
-    where = "" if lock.parent.resolve() == Path.cwd() else f" in {lock.parent}"
-    return f"run `{command} {package}`{where}"
 
 
 def build_command(
