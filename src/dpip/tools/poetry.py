@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import os
+from itertools import product
 from pathlib import Path
 from types import MappingProxyType
 from typing import TYPE_CHECKING
 
-from dpip.tools.files import PROJECT_FILE, read_toml, table
+from dpip.tools.files import PROJECT_FILE, nearest, read_toml, table
 from dpip.tools.model import CommandLine, Tool, UserAgent
 
 if TYPE_CHECKING:
@@ -41,8 +43,39 @@ class _Poetry(Tool):
             table(read_toml(poetry_folder(command.environ) / "auth.toml"), "certificates")
         )
 
+    def environments(self, command: CommandLine) -> list[Path]:
+        lock = nearest(self.lock_name, command.project) if command.may_start(self) else None
+        if lock is None:
+            return []
+        import base64  # noqa: PLC0415 - only in poetry's projects
+        import hashlib  # noqa: PLC0415 - the same
+
+        # poetry calls them NAME-HASH-pyX.Y, with a hash of the project's path.
+        path = os.path.normcase(os.path.realpath(lock.parent))
+        digest = base64.urlsafe_b64encode(hashlib.sha256(os.fsencode(path)).digest()).decode()
+        folders = environment_folders(command.environ, lock.parent)
+        return [found for folder in folders for found in folder.glob(f"*-{digest[:8]}-py*")]
+
 
 POETRY = _Poetry()
+
+
+def environment_folders(environ: Mapping[str, str], project: Path | None = None) -> list[Path]:
+    """Return each folder in which poetry may keep environments outside of their projects."""
+    import platformdirs  # noqa: PLC0415 - most commands do without it
+
+    configs = [read_toml(poetry_folder(environ) / "config.toml")]
+    if project:
+        configs.append(read_toml(project / "poetry.toml"))
+    caches = [platformdirs.user_cache_dir("pypoetry", appauthor=False)]
+    caches += [environ.get("POETRY_CACHE_DIR", ""), *(x.get("cache-dir", "") for x in configs)]
+    paths = ["{cache-dir}/virtualenvs", environ.get("POETRY_VIRTUALENVS_PATH", "")]
+    paths += (table(config, "virtualenvs").get("path", "") for config in configs)
+    folders = (
+        os.path.expanduser(str(path).replace("{cache-dir}", str(cache)))  # noqa: PTH111
+        for path, cache in product(filter(None, paths), filter(None, caches))
+    )
+    return list(map(Path, dict.fromkeys(folders)))
 
 
 def poetry_folder(environ: Mapping[str, str]) -> Path:

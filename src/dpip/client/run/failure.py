@@ -39,13 +39,17 @@ _NOT_STORED = frozenset({"project-not-found", "not-stored"})
 _UNPRINTABLE = re.compile(r"[\x00-\x20\x7f-\x9f\u2028\u2029]+")
 
 
-def failure_reason(began: float, *, should_mention_offline: bool = True) -> str:
+def failure_reason(
+    began: float, command: CommandLine | None = None, *, should_mention_offline: bool = True
+) -> str:
     """Return the most likely reason in one line; empty if the node knows none.
+
+    With the `command` that has failed, the advice about a blocked release fits its project.
 
     Pass `should_mention_offline=False` if `offline_message` has already told the user that the node
     is offline and lacks something, so that this is not said twice.
     """
-    reason = next(_reasons(began, should_mention_offline=should_mention_offline), "")
+    reason = next(_reasons(began, command, should_mention_offline=should_mention_offline), "")
     return _UNPRINTABLE.sub(" ", reason).strip()
 
 
@@ -146,7 +150,9 @@ def withheld_reason(home: Path, projects: Sequence[str]) -> str:
     return f"{notice['message']}; {notice['hint']}" if notice else ""
 
 
-def _reasons(began: float, *, should_mention_offline: bool) -> Iterator[str]:
+def _reasons(
+    began: float, command: CommandLine | None, *, should_mention_offline: bool
+) -> Iterator[str]:
     """Yield why a command may have failed; the most likely reason first."""
     home = load_settings().home
     try:
@@ -159,7 +165,12 @@ def _reasons(began: float, *, should_mention_offline: bool) -> Iterator[str]:
             return  # `offline_message` has said all that there is to say.
         # The tool itself reports a project that does not exist, so only a hint would add anything.
         if refusal and (refusal["error"] != "project-not-found" or refusal["hint"]):
-            yield "; ".join(filter(None, (refusal["message"], refusal["hint"])))
+            hint = refusal["hint"]
+            if command and refusal["error"] == "blocked":
+                from dpip.client.command import upgrades  # noqa: PLC0415 - rarely needed
+
+                hint = upgrades.hint_for_project(command, refusal["project"], hint)
+            yield "; ".join(filter(None, (refusal["message"], hint)))
         if is_offline:
             yield "the node works offline: it has only what is stored"
         if not recent["requests"]:

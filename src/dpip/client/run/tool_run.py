@@ -100,7 +100,7 @@ def run_through_node(
     if code != 0 and code not in _STOPPED and session and session.routing:
         report.offline_message = offline_message(began, parsed)
         reason = mirror_hint(report) or failure_reason(
-            began, should_mention_offline=not report.offline_message
+            began, parsed, should_mention_offline=not report.offline_message
         )
         if (reason or report.refused_hosts) and (hint := ignored_trust_hint(parsed)):
             reason = f"{reason}; {hint}" if reason else hint

@@ -18,6 +18,7 @@ import msgspec
 
 from dpip.base.errors import UsageError
 from dpip.features.guard.alarms import already_served
+from dpip.features.guard.inventory import remaining
 from dpip.features.guard.rules import DAY, NoticeKind, Subject
 from dpip.simple.names import version_in
 from dpip.simple.routing import project_of
@@ -82,6 +83,10 @@ class AlarmMonitor:
         # Only now, so that a round that has failed is repeated.
         self._due.clear()
         return downloaded
+
+    def note_installed_copies(self) -> None:
+        """Have the next review look whether the blocked releases with an alarm are still there."""
+        self._due |= self._with_alarm(NoticeKind.BLOCKED_SERVED)
 
     def untold_alarms(self) -> list[Notice]:
         """Return the alarms about malware that were raised since the last call."""
@@ -213,13 +218,15 @@ class AlarmMonitor:
             hashes = [file.sha256 for file in guard.known_files(name)]
             subjects += [Subject(sha256=sha256) for sha256 in hashes if sha256 in rules.hashes]
         for subject in subjects:
-            for copy in self._inventory.copies(guard, subject):
-                block = rules.block(copy.version, sha256=subject.sha256)
-                if block and (copy.kind == "installed" or copy.is_own_download):
+            for copy in remaining(self._inventory.copies(guard, subject)):
+                if block := rules.block(copy.version, sha256=subject.sha256):
                     yield copy, block
 
     def _malicious_copies(self, guard: Guard, name: str) -> Iterator[tuple[Holding, Notice]]:
-        """Yield the copies outside the store that a feed or the guard's index calls malware."""
+        """Yield the copies outside the store that a feed or the guard's index calls malware.
+
+        Removed ones count too, because they may have done their harm.
+        """
         rules = replace(guard.rules(name), rule_entries=(), hashes={})
         if not rules.names_project:
             return

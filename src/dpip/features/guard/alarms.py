@@ -32,7 +32,10 @@ def already_served(kind: NoticeKind, block: Notice, holders: Sequence[str]) -> N
     more = f" and {len(holders) - MAX_HOLDERS} more" if len(holders) > MAX_HOLDERS else ""
     named = short_line(", ".join(holders[:MAX_HOLDERS]))
     message = f"{block.message}; but it was already {named}{more}"
-    hint = f"find all copies with `dpip rules who-has {block.project}=={block.version}`"
+    hint = (
+        f"find all copies with `dpip rules who-has {block.project}=={block.version}`,"
+        " and run `dpip outdated` in their projects"
+    )
     return Notice(kind, block.project, block.version, "", message, hint)
 
 

@@ -6,7 +6,7 @@ Installs do not import this module. So their operations are in `copies/tool_runs
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, TypedDict
+from typing import TYPE_CHECKING, Literal, TypedDict
 
 from dpip.ipc.admin import AdminCommand, AdminQuery, RepeatableCommand
 
@@ -104,10 +104,25 @@ class HoldingJson(TypedDict):
     url: str
 
 
+NodeState = Literal["installed", "downloaded", "gone", "stored"]
+"""A release is still installed; was downloaded into an unknown place; has been removed from all
+known environments; or is only in the node's store, from which other machines may have got it."""
+
+
+class HolderJson(TypedDict):
+    """A node that has, or had, copies of a release. The first three fields are as in those."""
+
+    node: str
+    machine: str
+    url: str
+    state: NodeState
+
+
 class TeamHoldings(TypedDict):
     """The copies in a team, the number of nodes that have answered, and why others have not."""
 
     copies: list[HoldingJson]
+    nodes: list[HolderJson]
     answered: int
     unanswered: dict[str, str]
 

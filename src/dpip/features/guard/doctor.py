@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from dpip.base.errors import DpipError
 from dpip.cli.additions import DoctorReport
 from dpip.client.command.command_files import ToolCommand
+from dpip.client.command.upgrades import hint_for_project
 from dpip.client.command.uv_caches import (
     caches_behind_links,
     caches_of_command,
@@ -79,15 +80,17 @@ def _breaches(settings: Settings) -> Iterator[Breach]:
         folder = cache.folder
         # A cloned repository can choose a part of this path, and the user will paste the hint.
         hint = f"`dpip run -- uv cache dir --cache-dir {shlex.quote(str(folder))}` removes it"
-        for _, _, message, _ in cache.forbidden(judge):
-            yield Breach(f"uv can still install from {folder}: {message}", hint)
+        for judgement in cache.forbidden(judge):
+            yield Breach(f"uv can still install from {folder}: {judgement.message}", hint)
     copies = copies_in(sorted(environments))
-    for copy, fault, message, _ in judge.examine(copies, urls_in(caches, copies), are_new=False):
+    judgements = judge.examine(copies, urls_in(caches, copies), are_new=False)
+    for copy, fault, message, _, remedy in judgements:
         # Each command reports what cannot be checked. That is nothing to fail for.
         if fault is not Fault.UNCHECKED:
+            hint = hint_for_project(plain_uv, copy.project, remedy)
+            hint = hint or f"uninstall {copy.project} there"
             # A private package may rightly have come from its git repository.
-            fails, hint = fault is Fault.BLOCKED, f"uninstall {copy.project} there"
-            yield Breach(f"installed in {copy.place}: {message}", hint, fails)
+            yield Breach(f"installed in {copy.place}: {message}", hint, fault is Fault.BLOCKED)
     # From now on, the node keeps them clean.
     remember_caches(home, here)
 

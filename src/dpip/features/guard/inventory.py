@@ -2,26 +2,31 @@
 
 from __future__ import annotations
 
+import contextlib
 import socket
+import time
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import msgspec
 from packaging.tags import parse_tag
 from packaging.utils import parse_wheel_filename
 
+from dpip.base.errors import DpipError
 from dpip.base.http.addresses import is_loopback
-from dpip.features.guard.copies.environments import installations
+from dpip.features.guard.copies.environments import installations, is_unreadable, known_environments
 from dpip.features.guard.policy.store import GuardHistory
 from dpip.features.guard.rules import Subject
 from dpip.simple.names import version_in
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator, Mapping
-    from pathlib import Path
+    from collections.abc import Collection, Iterable, Iterator, Mapping
 
     from dpip.features.guard.answers import (
         HoldingJson,
+        NodeState,
     )
+    from dpip.features.guard.copies.copies import Copy
     from dpip.features.guard.policy.catalogs import GuardsByIndex
     from dpip.features.guard.policy.policy import Guard
     from dpip.features.guard.team_downloads import TeamDownloads
@@ -31,8 +36,8 @@ if TYPE_CHECKING:
 class Holding(msgspec.Struct, frozen=True):
     """A copy of a release.
 
-    `kind` is "stored" (`where` is a file name), "installed" (a folder) or "downloaded" (the address
-    of a client, after the name of its token).
+    `kind` is "stored" (`where` is a file name), "installed" (a folder), "removed" (a folder
+    that had it) or "downloaded" (the address of a client, after the name of its token).
     """
 
     node: str
@@ -55,6 +60,8 @@ class Holding(msgspec.Struct, frozen=True):
     @property
     def place(self) -> str:
         """Who has a copy outside the store, as in "downloaded by alice at 10.0.0.7"."""
+        if self.kind == "removed":
+            return f"installed in {self.where} (since removed)"
         if self.kind != "downloaded":
             return f"{self.kind} in {self.where}"
         if self.is_own_download:
@@ -72,6 +79,27 @@ class Holding(msgspec.Struct, frozen=True):
             "since": self.since,
             "url": member,
         }
+
+
+def remaining(copies: Iterable[Holding]) -> list[Holding]:
+    """Return those copies of one node that its own machine may still have outside the store.
+
+    A download counts until an environment that had its release lacks it.
+    """
+    copies = list(copies)
+    removed = {copy.release for copy in copies if copy.kind == "removed"}
+    return [
+        copy
+        for copy in copies
+        if copy.kind == "installed" or (copy.is_own_download and copy.release not in removed)
+    ]
+
+
+def state_of(copies: Collection[Holding]) -> NodeState:
+    """Return how far the machine of a node with some copies is from being rid of them."""
+    if left := remaining(copies):
+        return "installed" if any(copy.kind == "installed" for copy in left) else "downloaded"
+    return "gone" if any(copy.kind == "removed" for copy in copies) else "stored"
 
 
 class Inventory:
@@ -95,6 +123,12 @@ class Inventory:
         if requests or downloads:
             self.history.add(requests, downloads)
 
+    def note_installed(self, copies: Iterable[Copy]) -> None:
+        """Remember what a command has found installed, so that its removal will show."""
+        # Archives have no tags.
+        now = time.time()
+        self.history.add_installs([(x.project, x.version, x.place, now) for x in copies if x.tags])
+
     def who_has(self, subject: Subject) -> list[Holding]:
         """Return the copies in this home, in its environments, and at its clients."""
         copies: list[Holding] = []
@@ -116,7 +150,13 @@ class Inventory:
             if archive is not None:
                 yield self._holding(releases[file.key], "stored", file.filename, archive.stored_at)
 
-        for folder, version, since, info in installations(self._settings.home, name):
+        earlier = self.history.installs(name)
+        folders = known_environments(self._settings.home) | {Path(row[1]) for row in earlier}
+        current = list(installations(sorted(folders), name))
+        with contextlib.suppress(DpipError):  # On a full disk, the copies still have to be found.
+            rows = [(name, version, folder, since) for folder, version, since, _ in current]
+            self.history.add_installs(rows)
+        for folder, version, since, info in current:
             is_copy = subject.covers(version)
             if subject.sha256:
                 # Installed packages do not record the hash of their archive.
@@ -128,6 +168,13 @@ class Inventory:
                 )
             if is_copy:
                 yield self._holding(Subject(name, version), "installed", folder, since)
+
+        present = {(version, folder) for folder, version, _, _ in current}
+        subjects = list(releases.values()) if subject.sha256 else [subject]
+        for version, folder, since in earlier:
+            if (version, folder) not in present and any(x.covers(version) for x in subjects):
+                kind = "installed" if is_unreadable(folder) else "removed"
+                yield self._holding(Subject(name, version), kind, folder, since)
 
         for key, client, since in self.history.downloads(releases):
             yield self._holding(releases[key], "downloaded", client, since)

@@ -81,6 +81,7 @@ class NoticeKind(enum.StrEnum):
     VANISHED = "vanished"
 
 
+ANOTHER_VERSION = "use another version (in a project, `dpip outdated` says how)"
 WITHHELD = frozenset({NoticeKind.BLOCKED, NoticeKind.COOLDOWN})
 """The kinds of notices that say why a file is not served."""
 
@@ -277,8 +278,10 @@ class ProjectRules:
         # The name is empty if only the hash of a file is known.
         subject = str(Subject(self.name, version)) or sha256
         message = f"{subject} is blocked {short_line(reason)}"
-        other = "version" if version else "package"
-        hint = f"use another {other}; see `dpip rules explain {shlex.quote(subject)}`"
+        remedy = ANOTHER_VERSION
+        if not version or self._reason("", "", ""):
+            remedy = "use another package"
+        hint = f"{remedy}; see `dpip rules explain {shlex.quote(subject)}`"
         return Notice(NoticeKind.BLOCKED, self.name, version, filename, message, hint)
 
     def _reason(self, version: str, filename: str, sha256: str) -> str | None:

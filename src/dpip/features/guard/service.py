@@ -49,6 +49,7 @@ from dpip.features.guard.policy.events import SignedRuleEvents
 from dpip.features.guard.policy.policy import ClientActivity
 from dpip.features.guard.policy.store import add_rulings
 from dpip.features.guard.rules import (
+    ANOTHER_VERSION,
     WITHHELD,
     Action,
     NoticeKind,
@@ -77,6 +78,8 @@ if TYPE_CHECKING:
     from dpip.node.core import NodeCore
 
 INTERVAL = 2.0
+REREAD_INTERVAL = 60.0
+"""Seconds between looks at the environments that have a blocked release, if nobody asks."""
 MAX_WAITS = 10
 """How often alarms are put off because there was no pause between requests."""
 LOCK_AGE = 3600.0
@@ -100,6 +103,7 @@ class GuardService(Service, Explainer):
         self._feeds_error = ""
         """Why the last attempt to load the feeds has failed; empty if it has not."""
         self._created_at = time.monotonic()
+        self._reread_at = 0.0
         self._downloaded: set[str] = set()
         self.guards = rules.guards
         self.guard = rules.guards.main
@@ -236,9 +240,15 @@ class GuardService(Service, Explainer):
             if self.policy.rule_entries and (node := self._koi.node) is not None:
                 await asyncio.to_thread(self.events.publish, node)
 
-    async def review(self) -> None:
-        """Bring the history and the alarms up to date."""
+    async def review(self, *, rereads_environments: bool = True) -> None:
+        """Bring the history and the alarms up to date.
+
+        Only with `rereads_environments` does an alarm end because its copies have been removed.
+        """
         async with self._reviewing:
+            if rereads_environments:
+                self._reread_at = time.time()
+                await asyncio.to_thread(self.alarm_monitor.note_installed_copies)
             await self._core.pages.writes.finish_all()
             activity, self.guard.activity = self.guard.activity, ClientActivity()
             try:
@@ -333,6 +343,9 @@ class GuardService(Service, Explainer):
         self, copies: list[list[Any]], seen_at: dict[str, str], *, are_new: bool
     ) -> list[Judgement]:
         judge, given = await self.judge(), [Copy(*each) for each in copies]
+        # A full disk must not keep the judgements from the user.
+        with contextlib.suppress(DpipError):
+            await asyncio.to_thread(self.inventory.note_installed, given)
         return await asyncio.to_thread(judge.examine, given, seen_at, are_new=are_new)
 
     async def _cooldown(self) -> float:
@@ -366,7 +379,7 @@ class GuardService(Service, Explainer):
             for entry in self.guard.rules(name).rule_entries
             if entry.action is Action.BLOCK
         ]
-        hint = "use another version; see `dpip rules`"
+        hint = f"{ANOTHER_VERSION}; see `dpip rules`"
         return (
             Refusal(name, NoticeKind.BLOCKED, "; ".join(messages[-3:]), hint) if messages else None
         )
@@ -394,7 +407,7 @@ class GuardService(Service, Explainer):
             if seen == before:
                 break
             await asyncio.sleep(timeouts.quiet_guard)
-        await self.review()
+        await self.review(rereads_environments=not is_recent(self._reread_at, REREAD_INTERVAL))
         # Installs from a lock file request no pages, so a quarantine would go unnoticed.
         while self._downloaded:
             record = self.guard.catalog.page_record(name := self._downloaded.pop())

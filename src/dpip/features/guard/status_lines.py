@@ -26,6 +26,9 @@ def guard_fields(facts: GuardStatus) -> list[Field]:
     fields = []
     if alarms := facts.get("alarms"):
         details = [f"{alarm['kind']}: {alarm['message']}" for alarm in alarms[:MAX_ALARMS]]
+        kinds = {alarm["kind"] for alarm in alarms}
+        if kinds & {"blocked-served", "malware-served"}:
+            details.append("  hint: in each project, `dpip outdated` says how to replace a release")
         details.append("  hint: once you have dealt with one, run `dpip rules dismiss NAME`")
         text = f"{len(alarms):,} (see `dpip rules explain NAME`; --json lists all)"
         fields.append(Field("alarms", text, details))

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import POST
 from dpip.base.times import parse_time
+from dpip.features.guard.inventory import state_of
 from dpip.features.guard.rules import Subject
 from dpip.features.identity.server.trust import People
 from dpip.features.private.packages import PrivatePackages, format_time
@@ -37,6 +38,7 @@ if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from dpip.features.guard.answers import (
+        HolderJson,
         TeamHoldings,
     )
     from dpip.features.guard.service import GuardService
@@ -211,6 +213,17 @@ class ServerRole:
             else:
                 answers[f"member {name}"] = answer
         copies = []
-        for who in sorted(answers):
-            copies += [holding.as_dict(who) for holding in answers[who]]
-        return {"copies": copies, "answered": len(answers), "unanswered": unanswered}
+        nodes: list[HolderJson] = []
+        for who, held in sorted(answers.items()):
+            copies += [holding.as_dict(who) for holding in held]
+            if held:
+                node, machine = held[0].node, held[0].machine
+                nodes.append(
+                    {"node": node, "machine": machine, "url": who, "state": state_of(held)}
+                )
+        return {
+            "copies": copies,
+            "nodes": nodes,
+            "answered": len(answers),
+            "unanswered": unanswered,
+        }

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 import shlex
+from collections import Counter
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -22,7 +23,11 @@ from dpip.client.node.link import NodeLink
 from dpip.client.node.servers import note_on_member, note_only_here
 from dpip.features.guard.answers import DISMISS_ALARMS, EXPLAIN, WHO_HAS
 from dpip.features.guard.commands.subjects import typed_subject
-from dpip.features.guard.copies.environments import remember_environments, used_environments
+from dpip.features.guard.copies.environments import (
+    poetry_environments,
+    remember_environments,
+    used_environments,
+)
 from dpip.features.guard.rules import Subject, short_line
 from dpip.installer.places import cache as launcher_cache
 from dpip.ipc.admin import NODE_UPSTREAM
@@ -37,6 +42,18 @@ if TYPE_CHECKING:
 
 Result = tuple[object, list[str]]
 """What `--json` prints, and the lines for people."""
+PHRASES = {
+    "stored": "stored as",
+    "installed": "installed in",
+    "removed": "gone from",
+    "downloaded": "downloaded by",
+}
+STATES = {
+    "installed": "still installed",
+    "downloaded": "only seen as a download",
+    "gone": "gone",
+    "stored": "only in the node's store",
+}
 NOT_SEEN = (
     "environments that only plain pip, uv or other tools have used, those of scripts in uv's cache,"
     " those of CI jobs that have not answered at once, containers, a member's own private names,"
@@ -116,19 +133,31 @@ def _who_has(args: argparse.Namespace, loaded: Settings) -> Result:
     subject = typed_subject(args.subject)
     admin = NodeLink(loaded).admin
     packed = Path(launcher_cache()).glob("packs/*")
-    tools = uv_tools(os.environ).glob("*/")
+    # The node lacks this shell's variables, which may name other folders.
+    tools = [*uv_tools(os.environ).glob("*/"), *poetry_environments(os.environ)]
     remember_environments(loaded.home, [*used_environments((), os.environ), *packed, *tools])
     with Progress("asking the nodes"):
         holdings = admin.get(WHO_HAS, subject=subject)
-    phrases = {"stored": "stored as", "installed": "installed in", "downloaded": "downloaded by"}
-    nodes: dict[str, list[str]] = {}
-    for copy in holdings["copies"]:
-        node = f"{copy['node']} on {copy['machine']} ({copy['url'] or 'this node'})"
-        where = f"{phrases.get(copy['kind'], '')} {copy['where']}"
-        line = f"{copy['release']}  since {moment(copy['since'])}  {where}"
-        nodes.setdefault(short_line(node), []).append(f"  {short_line(line)}")
-    lines = [line for node, copies in nodes.items() for line in (node, *copies)]
-    lines.append(f"Found {subject} at {len(nodes)} of {holdings['answered']} nodes that answered.")
+    lines = []
+    for holder in holdings["nodes"]:
+        node = f"{holder['node']} on {holder['machine']} ({holder['url'] or 'this node'})"
+        lines.append(f"{short_line(node)}: {STATES[holder['state']]}")
+        for copy in holdings["copies"]:
+            if copy["url"] == holder["url"]:
+                where = f"{PHRASES.get(copy['kind'], '')} {copy['where']}"
+                line = f"{copy['release']}  since {moment(copy['since'])}  {where}"
+                lines.append(f"  {short_line(line)}")
+    states = Counter(holder["state"] for holder in holdings["nodes"])
+    lines.append(
+        f"Found {subject} at {states.total()} of {holdings['answered']} nodes that answered."
+    )
+    if states:
+        lines.append(
+            f"Still installed at {states['installed']}, only seen as a download at"
+            f" {states['downloaded']}, gone at {states['gone']}."
+        )
+    if states["installed"] or states["downloaded"]:
+        lines.append("In each project that has it, `dpip outdated` says how to replace it.")
     lines += [
         short_line(f"No answer from {at}: {why}") for at, why in holdings["unanswered"].items()
     ]

@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.pip.config import PipSettings, settings_on
 from dpip.base.units import short_list
+from dpip.client.command.upgrades import hint_for_project
 from dpip.client.command.uv_caches import CACHE_DIR_VARIABLE, caches_behind_links, project_cache
 from dpip.features.guard.copies import built_copies
 from dpip.features.guard.copies.copies import COOLDOWN, Fault, NodeJudge, archive_copy
@@ -104,7 +105,11 @@ class CheckedRun:
         # A `UvCache` shows the folder as it was when it was read, so the caches are read again.
         caches = [UvCache(cache) for cache in self._caches]
 
-        new_copies = self._new_copies(home, caches)
+        after = PackageInventory(self._command, os.environ, caches, self._pip_settings)
+        if self._before:
+            # The node remembers what it examines, so it will know that these are gone.
+            judge.examine(self._before.since(after), seen_at={}, are_new=False)
+        new_copies = self._new_copies(home, caches, after)
         new_judgements = judge.examine(new_copies, urls_in(caches, new_copies), are_new=True)
         new_judgements = self._drop_false_wheel_blocks(new_judgements, judge, served_filenames)
         # What the node has sent to this command says nothing about an earlier install.
@@ -112,9 +117,10 @@ class CheckedRun:
             self._judge_old(judge, environments, new_copies), judge, served_filenames=()
         )
 
-        for line in dict.fromkeys(
-            _warning_lines([*new_judgements, *old_judgements], warned_projects)
-        ):
+        judgements = [
+            self._with_advice(x, environments) for x in (*new_judgements, *old_judgements)
+        ]
+        for line in dict.fromkeys(_warning_lines(judgements, warned_projects)):
             sys.stderr.write(f"dpip: warning: {line}\n")
         for judgement in new_judgements:
             # The user's own project may be a fork that fixes the blocked release.
@@ -122,9 +128,17 @@ class CheckedRun:
                 return self._error_for(judgement)
         return None
 
-    def _new_copies(self, home: Path, caches: Sequence[UvCache]) -> list[Copy]:
+    def _with_advice(self, judgement: Judgement, environments: Collection[Path]) -> Judgement:
+        """Add the project's command for an upgrade, unless the copy is in another environment."""
+        copy = judgement.copy
+        if Path(copy.place) not in environments:
+            return judgement
+        return judgement._replace(hint=hint_for_project(self._tool, copy.project, judgement.hint))
+
+    def _new_copies(
+        self, home: Path, caches: Sequence[UvCache], after: PackageInventory
+    ) -> list[Copy]:
         """Return the packages that the command has installed, or has run without installing."""
-        after = PackageInventory(self._command, os.environ, caches, self._pip_settings)
         new_copies = after.since(self._before)
         # The environments are recorded, so that a later block can find their packages. Those in
         # uv's cache need no record, because the node searches the whole cache (`uv_sweeper.py`).
@@ -248,7 +262,7 @@ def _warning_lines(
     A project in `warned_projects` gets no further warning of the kinds COOLDOWN and UNCHECKED.
     """
     unchecked_by_rule: dict[str, list[str]] = {}
-    for copy, fault, message, _ in judgements:
+    for copy, fault, message, _, hint in judgements:
         if fault in {Fault.COOLDOWN, Fault.UNCHECKED} and copy.project in warned_projects:
             continue
         if fault is Fault.UNCHECKED:
@@ -257,7 +271,8 @@ def _warning_lines(
                 short_line(f"{copy.project}=={copy.version}")
             )
         else:
-            yield f"installed in {short_line(copy.place)}: {message}"
+            line = f"installed in {short_line(copy.place)}: {message}"
+            yield f"{line}; {hint}" if hint else line
     for rule, releases in unchecked_by_rule.items():
         listed = short_list(sorted(releases), MAX_NAMED)
         yield f"not checked against {rule}, as the node does not know the files: {listed}"

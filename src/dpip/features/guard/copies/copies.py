@@ -93,6 +93,8 @@ class Judgement(NamedTuple):
     message: str
     is_certain: bool = True
     """False if the copy may have been built from a source archive that is not blocked."""
+    hint: str = ""
+    """What to do about a blocked release."""
 
 
 class Suspects(NamedTuple):

@@ -23,6 +23,7 @@ from dpip.simple.names import normalize
 from dpip.tools import TOOLS, command_line
 from dpip.tools.calls import PIP_PROGRAMS, UV_PROGRAMS, possible_values
 from dpip.tools.pip import pythons_in_variables
+from dpip.tools.poetry import environment_folders
 from dpip.tools.uv_folders import possible_folders
 
 if TYPE_CHECKING:
@@ -78,11 +79,26 @@ def remember_environments(home: Path, folders: Iterable[Path]) -> set[Path]:
     return environments
 
 
-def installations(home: Path, name: str) -> Iterator[tuple[str, str, float, Path]]:
-    """Yield environment, version, time and metadata folder wherever a project is installed now."""
-    for record in sorted(Home(home).environments.glob("*")):
+def known_environments(home: Path) -> set[Path]:
+    """Return the recorded environments, and those in poetry's own folder."""
+    environments = set(poetry_environments(os.environ))
+    for record in Home(home).environments.glob("*"):
         with contextlib.suppress(OSError):
-            folder = Path(os.fsdecode(record.read_bytes()))
+            environments.add(Path(os.fsdecode(record.read_bytes())))
+    return environments
+
+
+def poetry_environments(environ: Mapping[str, str]) -> Iterator[Path]:
+    """Yield the real paths of all environments that poetry keeps outside of their projects."""
+    for folder in environment_folders(environ):
+        with contextlib.suppress(OSError):
+            yield from (file.parent.resolve() for file in folder.glob("*/pyvenv.cfg"))
+
+
+def installations(folders: Iterable[Path], name: str) -> Iterator[tuple[str, str, float, Path]]:
+    """Yield environment, version, time and metadata folder wherever a project is installed now."""
+    for folder in folders:
+        with contextlib.suppress(OSError):
             for project, version, info in installed(folder):
                 # Installers demand only that the folder's name begins with that of the project.
                 if project.startswith(name) or name.startswith(project):
@@ -91,6 +107,15 @@ def installations(home: Path, name: str) -> Iterator[tuple[str, str, float, Path
                     )
                     if declared_name == name:
                         yield str(folder), declared_version, info.stat().st_mtime, info
+
+
+def is_unreadable(folder: str) -> bool:
+    """Return whether an environment may still exist, but cannot be searched."""
+    try:
+        os.scandir(folder).close()
+    except OSError as error:
+        return not isinstance(error, FileNotFoundError)
+    return False
 
 
 def installed(folder: Path) -> Iterator[tuple[str, str, Path]]:

@@ -17,12 +17,9 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-from itertools import product
 from pathlib import Path
 from string import Template
 from typing import TYPE_CHECKING, NamedTuple
-
-import platformdirs
 
 from dpip.base.system.programs import find_program
 from dpip.base.system.venv_file import venv_in
@@ -30,10 +27,10 @@ from dpip.client.command.command_files import read_files
 from dpip.client.command.lock_files import packages_in
 from dpip.features.guard.copies.copies import archive_copy, first_bytes, installed_copy
 from dpip.features.guard.copies.environments import installed, used_environments
-from dpip.projects.poetry import POETRY_PROJECTS
 from dpip.simple.names import normalize, project_from_filename
 from dpip.tools.calls import PIP_PROGRAMS, UV_PROGRAMS, possible_values, possible_words
 from dpip.tools.files import table
+from dpip.tools.poetry import environment_folders
 from dpip.tools.uv import mentions_uv, mentions_uv_run, named_tools, uv_tools
 from dpip.tools.uv_settings import possible_settings
 
@@ -308,13 +305,7 @@ def _default_folders(environ: Mapping[str, str]) -> Iterator[Path]:
     yield Path(environ.get("XDG_DATA_HOME") or home / ".local/share", "virtualenvs")
     if os.name == "nt":
         yield home / ".virtualenvs"
-    caches = [platformdirs.user_cache_dir("pypoetry", appauthor=False)]
-    caches.append(environ.get("POETRY_CACHE_DIR", caches[0]))
-    configs = POETRY_PROJECTS.settings(Path("pyproject.toml"), environ).values()
-    caches += [str(config["cache-dir"]) for config in configs if "cache-dir" in config]
-    paths = [table(config, "virtualenvs").get("path") for config in configs]
-    for path, cache in product(filter(None, ["{cache-dir}/virtualenvs", *paths]), caches):
-        yield Path(os.path.expanduser(str(path).replace("{cache-dir}", cache)))  # noqa: PTH111
+    yield from environment_folders(environ, Path())
 
 
 def _existing_folders(paths: Iterable[Path]) -> list[Path]:

@@ -204,7 +204,7 @@ class RulesJudge:
         rules = replace(self._guard.rules(copy.project), quarantine=None)
         for sha256 in hashes:
             if notice := rules.block(copy.version, "", sha256):
-                return Judgement(copy, Fault.BLOCKED, notice.message)
+                return Judgement(copy, Fault.BLOCKED, notice.message, hint=notice.hint)
 
         if quarantine := self._covering_quarantine(copy):
             # The copy is known to be covered; `rules.block` is called only to word the message. An

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from dpip.base.system.databases import DatabaseFormat
+from dpip.base.system.databases import DatabaseFormat, Migration
 from dpip.features.guard.rules import Action, Notice, RuleEntry
 from dpip.features.guard.team_rules import TeamRules, decode_rules
 from dpip.home import Home, prepare
@@ -29,6 +29,12 @@ if TYPE_CHECKING:
     from dpip.store.state.sql import SqlConnection
     from dpip.store.state.state import State
 
+_INSTALLS = """
+CREATE TABLE IF NOT EXISTS installs (
+  project TEXT NOT NULL, version TEXT NOT NULL, place TEXT NOT NULL, since REAL NOT NULL,
+  UNIQUE (project, version, place)
+);
+"""
 _HISTORY = """
 CREATE TABLE IF NOT EXISTS requests (name TEXT PRIMARY KEY, count INTEGER NOT NULL) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS downloads (
@@ -41,9 +47,14 @@ CREATE TABLE IF NOT EXISTS alarms (
 CREATE INDEX IF NOT EXISTS alarms_by_time ON alarms (since);
 """
 _FORMAT = DatabaseFormat(
-    1, lambda: _HISTORY, ("requests", "downloads", "alarms"), synchronous="NORMAL"
+    2,
+    lambda: _HISTORY + _INSTALLS,
+    ("requests", "downloads", "alarms", "installs"),
+    synchronous="NORMAL",
+    migrations={2: Migration(_INSTALLS)},
 )
 MAX_DOWNLOADS = 1_000_000
+MAX_INSTALLS = 200_000
 MAX_ALARMS = 1000
 _LATEST = "SELECT body, max(at) FROM rulings {} GROUP BY topic"
 _NAME = "json_extract(CAST(body AS TEXT), '$.subject.name')"
@@ -116,7 +127,7 @@ def _insert(connection: SqlConnection, entries: Sequence[RuleEntry]) -> None:
 
 
 class GuardHistory:
-    """Which pages were requested, which clients downloaded a file, and the alarms.
+    """Which pages were requested, who downloaded a file, what was installed, and the alarms.
 
     Thread-safe. The file is created by the first write.
     """
@@ -145,14 +156,31 @@ class GuardHistory:
             )
 
     def requested_among(self, names: Iterable[str]) -> set[str]:
-        """Return those of the projects that a client has ever asked for."""
-        query = "SELECT name FROM requests WHERE name IN (SELECT value FROM json_each(?))"
+        """Return those of the projects that a client has ever asked for, or has installed."""
+        query = """SELECT value FROM json_each(?)
+            WHERE value IN (SELECT name FROM requests)
+            OR EXISTS (SELECT 1 FROM installs WHERE project = value)"""
         return {name for (name,) in self._read(query, msgspec.json.encode(list(names)).decode())}
 
     def downloads(self, keys: Iterable[str]) -> list[tuple[str, str, float]]:
         """Return (file key, client, time) of each client's first download of these files."""
         query = "SELECT * FROM downloads WHERE key IN (SELECT value FROM json_each(?))"
         return self._read(query, msgspec.json.encode(list(keys)).decode())
+
+    def add_installs(self, rows: Sequence[tuple[str, str, str, float]]) -> None:
+        """Add (project, version, environment, time) of installed packages. The first time stays."""
+        if not rows:
+            return
+        with self._transaction() as connection:
+            connection.executemany("INSERT OR IGNORE INTO installs VALUES (?,?,?,?)", rows)
+            connection.execute(
+                "DELETE FROM installs WHERE rowid <= (SELECT max(rowid) FROM installs) - ?",
+                (MAX_INSTALLS,),
+            )
+
+    def installs(self, project: str) -> list[tuple[str, str, float]]:
+        """Return (version, environment, time) wherever a project has ever been seen installed."""
+        return self._read("SELECT version, place, since FROM installs WHERE project=?", project)
 
     def set_alarms(self, project: str, alarms: Sequence[Notice], now: float) -> list[Notice]:
         """Replace the alarms of a project, one of a kind for each release; return the new ones."""

@@ -1,0 +1,103 @@
+"""What `who-has` and the alarms say once a bad release has left an environment."""
+
+from __future__ import annotations
+
+import json
+import shutil
+import sqlite3
+from contextlib import closing
+from pathlib import Path
+
+import pytest
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.machine import Machine
+from tests.lib.programs import require
+from tests.lib.waiting import until
+from tests.lib.wheels import wheel
+
+from dpip.features.guard.policy.store import GuardHistory
+from dpip.home import Home
+
+pytestmark = pytest.mark.process
+BAD = wheel("lamp", "2.0")
+
+
+@pytest.fixture
+def user(machine: Machine, index: FixtureIndex) -> Machine:
+    """A user with rules, who has installed lamp 2.0."""
+    index.add("lamp", wheel("lamp", "1.0"), BAD)
+    machine.dpip("block", "other", "--why", "drill")
+    machine.dpip("install", "lamp")
+    return machine
+
+
+def state(machine: Machine, subject: str = "lamp==2.0") -> str:
+    [node] = machine.json("rules", "who-has", subject)["nodes"]
+    return str(node["state"])
+
+
+def alarms(machine: Machine) -> list[str]:
+    return [alarm["kind"] for alarm in machine.json("status")["alarms"]]
+
+
+@pytest.mark.parametrize("subject", ["lamp==2.0", BAD.sha256], ids=["release", "hash"])
+def test_an_alarm_ends_with_the_last_copy(user: Machine, subject: str) -> None:
+    shutil.copytree(user.project / ".venv", second := user.project / "second", symlinks=True)
+    user.dpip("rules", "who-has", "lamp", VIRTUAL_ENV=str(second))
+    user.dpip("block", subject, "--why", "steals")
+    user.dpip("install", "lamp==1.0")
+    assert (state(user, subject), alarms(user)) == ("installed", ["blocked-served"])
+    shutil.rmtree(second)
+    assert (state(user, subject), alarms(user)) == ("gone", [])
+    assert f"gone from {second.resolve()}" in user.dpip("rules", "who-has", subject).stdout
+
+
+def test_whoever_has_moved_on_before_the_block_gets_no_alarm(user: Machine) -> None:
+    user.dpip("install", "lamp==1.0")
+    user.dpip("block", "lamp==2.0", "--why", "steals")
+    assert (state(user), alarms(user)) == ("gone", [])
+
+
+def test_an_environment_that_cannot_be_read_counts_as_unchanged(user: Machine) -> None:
+    user.dpip("block", "lamp==2.0", "--why", "steals")
+    shutil.rmtree(environment := user.project / ".venv")
+    environment.touch()
+    assert (state(user), alarms(user)) == ("installed", ["blocked-served"])
+
+
+def test_the_alarm_about_malware_outlives_the_copy(user: Machine, tmp_path: Path) -> None:
+    affected = {"package": {"ecosystem": "PyPI", "name": "lamp"}, "versions": ["2.0"]}
+    (feed := tmp_path / "feed.json").write_text(json.dumps({"id": "MAL-1", "affected": [affected]}))
+    user.dpip("config", "set", "osv_feeds", feed)
+    user.dpip("node", "restart")
+    until(lambda: alarms(user) == ["malware-served"])
+    user.dpip("install", "lamp==1.0")
+    assert (state(user), alarms(user)) == ("gone", ["malware-served"])
+    user.dpip("rules", "dismiss", "lamp==2.0")
+    assert alarms(user) == []
+
+
+@pytest.mark.parametrize("variable", ["XDG_CACHE_HOME", "POETRY_CACHE_DIR"])
+def test_the_folder_of_poetry_is_searched_although_dpip_was_never_used_there(
+    machine: Machine, index: FixtureIndex, variable: str
+) -> None:
+    index.add("lamp", BAD)
+    del machine.environ["VIRTUAL_ENV"]
+    shutil.rmtree(machine.project / ".venv")
+    machine.environ[variable] = str(machine.home / "poetry")
+    source = f"source = [{{ name = 'a', url = '{index.url}' }}]"
+    needs = "dependencies = { python = '*', lamp = '*' }"
+    machine.write({"pyproject.toml": f"[tool.poetry]\npackage-mode = false\n{needs}\n{source}"})
+    machine.call(require("poetry"), "install", "-n")
+    (machine.project / "poetry.lock").unlink()
+    assert state(machine) == "installed"
+
+
+def test_a_history_of_the_first_format_keeps_its_downloads(tmp_path: Path) -> None:
+    with closing(GuardHistory(tmp_path)) as history:
+        history.add(["lamp"], {("key", "alice"): 1.0})
+    with closing(sqlite3.connect(Home(tmp_path).download_history)) as database:
+        database.executescript("DROP TABLE installs; PRAGMA user_version=1")
+    with closing(GuardHistory(tmp_path)) as history:
+        assert history.downloads(["key"]) == [("key", "alice", 1.0)]
+        assert history.installs("lamp") == []
