@@ -1,5 +1,6 @@
 # For .github/workflows/. Installs from a team server and publishes to it, without a stored secret
 # and without dpip. Set SERVER and SERVER_HOST, and add the rules of docs/manual/signing-in.md#ci-without-stored-secrets.
+# poetry also needs a plugin: see docs/manual/ci.md#a-job-without-dpip.
 # Its commands are tested with an imitation of GitHub's ID tokens; untried on GitHub.
 name: test and publish
 on: push
@@ -38,6 +39,8 @@ jobs:
           BASH_ENV=$config/uv.sh
           NETRC=$config/netrc
           PIP_INDEX_URL=$SERVER/simple/
+          POETRY_CACHE_DIR=$config/poetry-cache
+          POETRY_PYPI_MIRROR_URL=$SERVER/simple/
           UV_CACHE_DIR=$config/cache
           XDG_CONFIG_DIRS=$config
           END

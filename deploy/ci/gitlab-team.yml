@@ -1,6 +1,7 @@
 # For .gitlab-ci.yml. Installs from a team server and publishes to it, without a stored secret and
 # without dpip. Replace packages.example, also in PACKAGES_EXAMPLE_ID_TOKEN, by which name uv finds
 # the token. Then add the rules of docs/manual/signing-in.md#ci-without-stored-secrets.
+# poetry also needs a plugin: see docs/manual/ci.md#a-job-without-dpip.
 # Its commands are tested with an imitation of GitLab's ID tokens; untried on GitLab.
 variables:
   SERVER: https://packages.example:4748
@@ -22,6 +23,7 @@ default:
       echo "machine $SERVER_HOST login __token__ password $token" > "$config/netrc"
       . "$config/uv.sh"
       export PIP_INDEX_URL="$SERVER/simple/" NETRC="$config/netrc" XDG_CONFIG_DIRS="$config" UV_CACHE_DIR="$config/cache"
+      export POETRY_PYPI_MIRROR_URL="$SERVER/simple/" POETRY_CACHE_DIR="$config/poetry-cache"
 test:
   script:
     - uv sync --locked

@@ -29,6 +29,12 @@ class Test(unittest.TestCase):
     def test_versions(self):
         self.assertEqual({{each.__version__ for each in [{modules}]}}, {{"1.0"}})
 """
+POETRY_PROJECT = """\
+[tool.poetry]
+package-mode = false
+dependencies = {{ python = ">=3.11", lamp = "*", acme-tool = {{ version = "*", source = "team" }} }}
+source = [{{ name = "team", url = "{url}/private/", priority = "explicit" }}]
+"""
 BACKEND = """\
 import shutil
 
@@ -60,9 +66,12 @@ def workflows(*, for_team: bool) -> dict[str, str]:
 
 
 CI = "manual/ci.md"
-INVITED, INVITED_WITH_CACHE = (block("manual/teams.md", "CI runners", number) for number in (0, 1))
+INVITED, INVITED_WITH_CACHE = (block(CI, "Join the team in each job", number) for number in (0, 1))
 SIGNED_IN = block("manual/signing-in.md", "Install in a job")
-WITHOUT_DPIP = block(CI, "CI and images without dpip")
+WITHOUT_DPIP, WITH_POETRY = (block(CI, "A job without dpip", number) for number in (0, 1))
+# Its comment allows an image that has the plugin. The real one would have to come from PyPI.
+WITH_POETRY = re.sub(r"poetry self add .*# or build it into your image\n", "", WITH_POETRY)
+NEXT_STEP = "# next step\n"
 [WITHOUT_CACHE] = re.findall(
     r"`(dpip install --no-cache-dir.*?)`", (ROOT / "docs" / CI).read_text()
 )
@@ -78,8 +87,8 @@ IN_TEAM = workflows(for_team=True) | {
     "team.md-cache-uv": INVITED_WITH_CACHE,
     "trusted-publishing.md": with_pip(SIGNED_IN),
     "trusted-publishing.md-uv": SIGNED_IN,
-    "without-dpip": f"{VENV}{WITHOUT_DPIP}.venv/bin/pip install -r requirements.txt",
-    "without-dpip-uv": f"{WITHOUT_DPIP}uv sync --locked",
+    "without-dpip": f"{VENV}{WITHOUT_DPIP}{NEXT_STEP}.venv/bin/pip install -r requirements.txt",
+    "without-dpip-uv": f"{WITHOUT_DPIP}{NEXT_STEP}uv sync --locked",
 }
 
 
@@ -122,7 +131,7 @@ class Project:
             text = for_company(text, self.company)
         if self.recipe.endswith(".yml"):
             return from_workflow(text, name)
-        return from_commands(text, ".venv/bin/python -m unittest")
+        return from_commands(*text.split(NEXT_STEP), ".venv/bin/python -m unittest")
 
     def run(self, job: Job, *, fails: bool = False) -> str:
         of_system = self.company.on_ci(job.system) if self.company else {"CI": "true"}
@@ -209,6 +218,28 @@ def test_a_block_stops_the_next_job(project: Project, company: Company) -> None:
     if job.has_cache:
         company.server.stop()
         assert "steals keys" in project.run(job, fails=True)
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("recipe", ["without-dpip"])
+def test_a_block_holds_for_poetry(project: Project, company: Company, tmp_path: Path) -> None:
+    plain, with_plugin = require("poetry"), require("poetry-mirror", "poetry-mirror/bin/poetry")
+    login = {"POETRY_HTTP_BASIC_TEAM_USERNAME": "__token__"}
+    login["POETRY_HTTP_BASIC_TEAM_PASSWORD"] = project.variables["NODE_TOKEN"]
+    developer = Machine.create(tmp_path / "poet", **project.variables, **login)
+    developer.write({"pyproject.toml": POETRY_PROJECT.format(url=company.url)})
+    developer.run(f"{plain} lock")
+    shutil.copytree(developer.project, project.runner.repository, dirs_exist_ok=True)
+
+    def job(poetry: Path) -> Job:
+        steps = for_company(WITHOUT_DPIP, company), WITH_POETRY, "poetry run python -m unittest"
+        return from_commands(f"echo {poetry.parent} >> $GITHUB_PATH", *steps)
+
+    assert "Ran 1 test" in project.run(job(with_plugin))
+    company.run("server", "block", "lamp==1.0", "--why", "steals keys")
+    said = project.run(job(with_plugin), fails=True)
+    assert "Unable to find installation candidates for lamp" in said
+    assert "Installing" not in project.run(job(plain), fails=True)
 
 
 @pytest.mark.full

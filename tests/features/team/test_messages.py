@@ -136,7 +136,7 @@ def test_blocks_apply_to_a_job_without_dpip(
     """The job can reach PyPI, and uv's cache has the release from before the block."""
     monkeypatch.delenv("UV_NO_CACHE")
     monkeypatch.setenv("NODE_TOKEN", token(server, "--read-only"))
-    recipe = code_in("ci.md", "CI and images without dpip", "sh")
+    recipe = code_in("ci.md", "A job without dpip", "sh")
     recipe = recipe.replace(TEAM, server.url).replace("packages.example", "127.0.0.1")
 
     def job(line: str) -> subprocess.CompletedProcess[str]:
