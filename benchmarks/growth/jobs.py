@@ -221,6 +221,8 @@ STORIES: list[list[Step] | Callable[[Site], Iterator[Step]]] = [
         command("download newest -d downloaded"),
         command("run -- uv pip install lib0003"),
         command("resolve -r requirements.txt"),
+        untimed("resolve -r requirements.txt -o pinned.txt"),
+        command("outdated -r pinned.txt"),
         call("resolve", "dpip.resolve(['app'])"),
         call("download", "dpip.download(dpip.resolve(['app']), 'downloaded')"),
         command("pack app -m app.cli:main -o app.pyz"),

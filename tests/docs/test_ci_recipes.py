@@ -214,7 +214,10 @@ def test_a_block_stops_the_next_job(project: Project, company: Company) -> None:
     if job.has_cache:
         project.run(job)
     company.run("server", "block", "lamp==1.0", "--why", "steals keys")
-    assert "steals keys" in project.run(job, fails=True)
+    said = project.run(job, fails=True)
+    assert "steals keys" in said
+    if project.recipe == "without-dpip-uv":
+        assert "steals keys; see `dpip outdated`" in said
     if job.has_cache:
         company.server.stop()
         assert "steals keys" in project.run(job, fails=True)

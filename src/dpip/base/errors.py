@@ -48,6 +48,8 @@ class DpipError(Exception):
     http_status: ClassVar[int | None] = None
     # A server shows URLs in errors only to its owner, because they may hold a token.
     has_public_urls: ClassVar[bool] = False
+    # What follows the message in the reason phrase of HTTP, because installers show no `hint`.
+    short_hint: ClassVar[str | None] = None
 
     def __init__(
         self,

@@ -62,7 +62,7 @@ class ErrorResponse(Response):
     def __init__(self, error: DpipError, body: bytes, status: int, *, reason: str) -> None:
         super().__init__(body, status)
         self.error = error
-        self.reason = reason
+        self.reason = f"{reason}; {error.short_hint}" if error.short_hint else reason
 
     async def __call__(self, _scope: Scope, _receive: Receive, send: Send) -> None:
         """Send the response."""

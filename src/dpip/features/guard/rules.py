@@ -61,6 +61,7 @@ class PackageBlocked(DpipError):
     # The reason for a block is written for everybody, and may link to an advisory.
     has_public_urls = True
     http_status = 403
+    short_hint = "see `dpip outdated`"
 
 
 class ContentBlocked(PackageBlocked):

@@ -49,7 +49,7 @@ class LockFinding(TypedDict):
     """How to move off a bad release. The node has one only if no other release would help."""
 
 
-class FileFinding(LockFinding):
+class PinFinding(LockFinding):
     """A finding with the file that pins the release, as the command prints it."""
 
     file: str

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
     import argparse
     from collections.abc import Sequence
 
-    from dpip.features.watch.answers import FileFinding, LockedRelease, LockFinding
+    from dpip.features.watch.answers import LockedRelease, LockFinding, PinFinding
     from dpip.features.watch.locks import WatchedLock
     from dpip.settings import Settings
 
@@ -91,7 +91,7 @@ def run(args: argparse.Namespace) -> int:
     return EXIT_UNCHECKED if "unchecked" in kinds or has_unread_lines else 0
 
 
-def _report_environments(home: Path, admin: Admin, findings: Sequence[FileFinding]) -> None:
+def _report_environments(home: Path, admin: Admin, findings: Sequence[PinFinding]) -> None:
     """Show the node this folder's environments, so that `who-has` sees a bad release go."""
     environments = remember_environments(home, used_environments((), os.environ))
     if names := {found["name"] for found in findings if found["kind"] in GONE_BAD}:
@@ -147,7 +147,7 @@ class _WatchedFiles:
         self._logins = {root: url for lock in locks.values() for root, url in lock.logins.items()}
         return locks
 
-    def check(self, admin: Admin, *, confirms: bool) -> list[FileFinding]:
+    def check(self, admin: Admin, *, confirms: bool) -> list[PinFinding]:
         """Return what has happened to the releases. Raises DpipError if the node does not say.
 
         With `confirms`, the indexes are asked even for pages that are fresh.
@@ -191,7 +191,7 @@ class _WatchedFiles:
                 requested |= request_pages(node, index, names, login)
 
 
-def _with_file(found: LockFinding, path: Path) -> FileFinding:
+def _with_file(found: LockFinding, path: Path) -> PinFinding:
     """Add the file to a finding, and for a bad release the way to replace it there."""
     hint = found["hint"]
     if found["kind"] in GONE_BAD and not hint:
@@ -199,7 +199,7 @@ def _with_file(found: LockFinding, path: Path) -> FileFinding:
     return {**found, "hint": hint, "file": str(path)}
 
 
-def _key(found: FileFinding) -> tuple[str, ...]:
+def _key(found: PinFinding) -> tuple[str, ...]:
     return found["file"], found["kind"], found["name"], found["version"], found["locked"]
 
 
@@ -234,7 +234,7 @@ class _FollowedNode:
 def _follow(watched: _WatchedFiles, config: Settings, *, as_json: bool) -> None:
     """Print each finding when it appears, until the user ends the command."""
     node = _FollowedNode(config)
-    known: dict[tuple[str, ...], FileFinding] = {}
+    known: dict[tuple[str, ...], PinFinding] = {}
     watched.note_omissions()
     version, due, failure = "", 0.0, ""
     while True:
@@ -260,8 +260,8 @@ def _pause() -> None:
 
 
 def _still_known(
-    known: dict[tuple[str, ...], FileFinding], findings: Sequence[FileFinding]
-) -> dict[tuple[str, ...], FileFinding]:
+    known: dict[tuple[str, ...], PinFinding], findings: Sequence[PinFinding]
+) -> dict[tuple[str, ...], PinFinding]:
     """Return the findings that count as reported from now on."""
     # An outage does not end what was reported, or that would be reported again afterwards.
     unchecked = {found["name"] for found in findings if found["kind"] == "unchecked"}

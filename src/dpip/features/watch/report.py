@@ -13,10 +13,10 @@ from dpip.features.watch.answers import GONE_BAD
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
-    from dpip.features.watch.answers import FileFinding
+    from dpip.features.watch.answers import PinFinding
 
 
-def print_findings(findings: Sequence[FileFinding], *, names_files: bool, as_json: bool) -> None:
+def print_findings(findings: Sequence[PinFinding], *, names_files: bool, as_json: bool) -> None:
     """Print one object for each finding, or else paragraphs of lines."""
     bad = [found for found in findings if found["kind"] in GONE_BAD]
     unchecked = [found for found in findings if found["kind"] == "unchecked"]
@@ -39,17 +39,17 @@ def print_findings(findings: Sequence[FileFinding], *, names_files: bool, as_jso
     sys.stdout.flush()
 
 
-def _describe_bad(found: FileFinding) -> str:
+def _describe_bad(found: PinFinding) -> str:
     state = "in quarantine" if found["kind"] == "quarantined" else found["kind"]
     reason = f": {found['reason']}" if found["reason"] else ""
     return f"{found['name']} {found['version']} is {state}{reason}; {found['hint']}"
 
 
-def _describe_news(found: FileFinding) -> str:
+def _describe_news(found: PinFinding) -> str:
     return f"{found['name']} {found['version']} is released (locked: {found['locked']})"
 
 
-def _describe_unchecked(findings: Iterable[FileFinding]) -> Iterator[tuple[str, str]]:
+def _describe_unchecked(findings: Iterable[PinFinding]) -> Iterator[tuple[str, str]]:
     """Yield a file and a line for each reason, so that an outage takes one line."""
     releases: dict[tuple[str, str], list[str]] = {}
     for found in findings:
@@ -59,7 +59,7 @@ def _describe_unchecked(findings: Iterable[FileFinding]) -> Iterator[tuple[str, 
         yield file, f"{short_list(names)} could not be checked: {reason}"
 
 
-def summary(names: set[str], findings: Iterable[FileFinding], files: Sequence[str]) -> str:
+def summary(names: set[str], findings: Iterable[PinFinding], files: Sequence[str]) -> str:
     """Return the last line, which says how many of the locked packages were checked."""
     unchecked = {found["name"] for found in findings if found["kind"] == "unchecked"}
     count = counted(len(names), "package")
