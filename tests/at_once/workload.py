@@ -27,7 +27,7 @@ PROJECTS = 40
 SHORT = {
     "block": Command("block unused==1.0 --why drill"),
     "rules": Command("rules explain package0"),
-    "events": Command("peers events -r NEEDS"),
+    "outdated": Command("outdated -r NEEDS"),
 }
 COMMANDS = LONG | SHORT | DISTURBING
 
