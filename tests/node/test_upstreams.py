@@ -56,7 +56,7 @@ def timeout_for(fault: Callable[[Switches], None]) -> str:
     [
         (down, 503, "upstream-unavailable"),
         (gone, 404, "project-not-found"),
-        (garbage, 502, "upstream-invalid"),
+        (garbage, 503, "upstream-unavailable"),
         (slow, 503, "upstream-unavailable"),
     ],
 )

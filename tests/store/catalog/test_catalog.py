@@ -13,6 +13,7 @@ from tests.cache.fakes import busy_writer
 from tests.lib.stand_ins import recorded_calls
 
 from dpip.base.errors import DiskFull
+from dpip.features.mirror.sync.listed_files import listed_totals
 from dpip.simple.codecs.rendering import render
 from dpip.simple.model import File, Project
 from dpip.simple.page import PageResponse
@@ -20,7 +21,6 @@ from dpip.store.catalog import catalog as catalog_module
 from dpip.store.catalog import page_values
 from dpip.store.catalog.arrivals import FIRST_STORED
 from dpip.store.catalog.catalog import Catalog
-from dpip.store.catalog.coverage import listed_totals
 from dpip.store.catalog.excerpts import read_excerpts, write_excerpts
 from dpip.store.catalog.file_records import OWN_INDEX, to_records
 from dpip.store.catalog.page_index import PageIndex

@@ -81,6 +81,7 @@ from dpip.store.catalog.absences import holds_in_outage
 from dpip.store.catalog.file_records import OWN_INDEX, to_records
 from dpip.store.catalog.records import PageRecord
 from dpip.store.catalog.tombstones import QUARANTINED, Reason
+from dpip.store.catalog.url_contents import LINKS
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Hashable, Iterator, Sequence
@@ -454,7 +455,9 @@ class PageCache:
         cache, (record, content) = fallback
         if content is None:
             index_urls = {known.catalog.index_url for known in (self, *lookup.fallback_caches)}
-            if not holds_in_outage(self.catalog, lookup.name, index_urls):
+            # The redirect of a page for --find-links leads to no other index.
+            is_moved = lookup.name == LINKS and record.location
+            if not (is_moved or holds_in_outage(self.catalog, lookup.name, index_urls)):
                 raise otherwise
             headers = {"location": record.location} if record.location else {}
             response = PageResponse(f"{record.origin}{lookup.name}/", record.http_status, headers)

@@ -39,11 +39,11 @@ from dpip.features.mirror import input_copies, mirror, syncing
 from dpip.features.mirror.required import indexes_in_settings, read_inputs
 from dpip.features.mirror.rules.config import requirements_files
 from dpip.features.mirror.sync import queue
+from dpip.features.mirror.sync.listed_files import missing_files
 from dpip.features.mirror.sync.sync import SyncLimits
 from dpip.features.mirror.sync_node import node_for_sync
 from dpip.features.published.own_index import head_status, mirror_key
 from dpip.home import Home, prepare
-from dpip.store.catalog.coverage import missing_files
 from dpip.store.catalog.tombstones import Reason
 from dpip.store.databases import Databases
 

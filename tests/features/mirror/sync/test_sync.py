@@ -17,13 +17,13 @@ from dpip.features.mirror.mirrored_pages import MirroredPages
 from dpip.features.mirror.rules.config import parse_config
 from dpip.features.mirror.rules.scope import MirrorScope
 from dpip.features.mirror.sync.due import DISTRUST_AFTER, MAX_OLDER_ANSWERS
+from dpip.features.mirror.sync.listed_files import missing_files
 from dpip.features.mirror.sync.plan import apply_changed_rules
 from dpip.features.mirror.sync.queue import coverage
 from dpip.features.mirror.sync.sync import Sync
 from dpip.simple.model import Project
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
 from dpip.store.catalog.catalog import Catalog
-from dpip.store.catalog.coverage import missing_files
 from dpip.store.catalog.records import PageRecord
 
 

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dpip.features.mirror.sync.due import FollowedProject, SyncItem
-from dpip.store.catalog.coverage import listed_totals
+from dpip.features.mirror.sync.listed_files import listed_totals
 
 if TYPE_CHECKING:
     import sqlite3
