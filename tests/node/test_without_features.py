@@ -41,7 +41,7 @@ def build(config, launch):
 
 
 flags = {"home": sys.argv[1], "index_url": sys.argv[2], "port": 0}
-run(settings.load(flags), Launch(flags), build)
+run(settings.load(flags), Launch(flags), build, lambda: False)
 """
 
 

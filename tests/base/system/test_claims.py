@@ -32,7 +32,7 @@ def test_a_claim_counts_for_others_until_it_ends(tmp_path):
 @pytest.mark.process
 def test_a_killed_command_leaves_no_claim(tmp_path):
     script = (
-        "import os, sys, pathlib; from dpip.base.system.claims import Claim;"
+        "import os, sys, pathlib; from dpip.base.system.claims import FileClaim;"
         "claim = FileClaim(pathlib.Path(sys.argv[1])).__enter__(); claim.add(['lamp']); os._exit(0)"
     )
     subprocess.run([sys.executable, "-c", script, tmp_path], check=True)

@@ -251,7 +251,8 @@ def test_a_project_without_a_lock_is_unknown_if_other_platforms_need_more(
     with node(tmp_path / "home", "--index-url", index.url):
         done = dpip("prefetch", str(tmp_path), DPIP_HOME=str(tmp_path / "home"))
     assert done.returncode == 1
-    assert f"unknown for Python {PYTHON} (from PATH): there is no lock file" in done.stdout
+    # uv passes over the virtual environment of these tests.
+    assert re.search(r"unknown for Python 3\.\d+ \(from PATH\): there is no lock file", done.stdout)
     assert "1 project: 1 unknown. --build tries" in done.stdout
 
 

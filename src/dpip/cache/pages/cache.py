@@ -44,6 +44,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import NOT_FOUND, NOT_STORED
+from dpip.base.pip.indexes import is_public_index
 from dpip.cache.pages.clients import IndexRefusal, UnverifiedIndex, was_overwritten
 from dpip.cache.pages.expiry import Expiry
 from dpip.cache.pages.freshness import (
@@ -457,7 +458,9 @@ class PageCache:
             index_urls = {known.catalog.index_url for known in (self, *lookup.fallback_caches)}
             # The redirect of a page for --find-links leads to no other index.
             is_moved = lookup.name == LINKS and record.location
-            if not (is_moved or holds_in_outage(self.catalog, lookup.name, index_urls)):
+            is_pypi = is_public_index(record.origin)
+            holds = partial(holds_in_outage, self.catalog, lookup.name, index_urls, is_pypi=is_pypi)
+            if not (is_moved or holds()):
                 raise otherwise
             headers = {"location": record.location} if record.location else {}
             response = PageResponse(f"{record.origin}{lookup.name}/", record.http_status, headers)

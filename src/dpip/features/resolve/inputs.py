@@ -209,7 +209,9 @@ def _reconcile(
         if default.index_url and index_root(default.index_url) == index_root(
             with_uv.index_url or ""
         ):
-            with_uv.credentials.append(default.index_url)  # pip's settings may have the login.
+            # It is the usual index, which is read through the node. Either URL may have the login.
+            with_uv.credentials += filter(None, (with_uv.index_url, default.index_url))
+            with_uv.index_url = None
     own.extra_index_urls = [url for url in own.extra_index_urls if url in with_uv.extra_index_urls]
 
 

@@ -47,12 +47,15 @@ ORDER BY confirmed_at DESC LIMIT -1 OFFSET ?
 _DOWNLOADED = "SELECT sha256 FROM files WHERE index_url=? AND project=? AND sha256 IS NOT NULL"
 
 
-def holds_in_outage(catalog: Catalog, name: str, index_urls: Collection[str]) -> bool:
+def holds_in_outage(
+    catalog: Catalog, name: str, index_urls: Collection[str], *, is_pypi: bool
+) -> bool:
     """Return whether an index's last "no such project" may be repeated while the index is down.
 
     That answer sends a tool to its next index, where a stranger may own the name, and this index
     may have got the project since. So it is repeated only if a tool has gone that way before, which
-    a stored file of another index shows, and this index has never listed the project.
+    a stored file of another index shows, and this index has never listed the project. PyPI's
+    answer needs no such file: it leads away from strangers, as to a folder of --find-links.
 
     `index_urls` are the keys under which the catalog has the pages of that index. Blocks.
     """
@@ -60,7 +63,7 @@ def holds_in_outage(catalog: Catalog, name: str, index_urls: Collection[str]) ->
     if any(_has_listed(catalog.for_index(url), name) for url in same):
         return False
     others = {OWN_INDEX, PUBLIC_URLS, *catalog.indexes(name)} - same
-    return any(_has_file(catalog.for_index(url), name) for url in others)
+    return is_pypi or any(_has_file(catalog.for_index(url), name) for url in others)
 
 
 def _has_listed(catalog: Catalog, name: str) -> bool:

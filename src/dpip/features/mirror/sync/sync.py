@@ -285,7 +285,7 @@ class Sync:
 
     async def _missing_page(self, project: FollowedProject, *, is_stored: bool) -> str:
         """Remove a project that upstream does not have; return why it must be asked for again."""
-        if is_stored and self._is_list_empty:
+        if is_stored and self._is_list_empty and self._catalog.file_urls(project.name):
             # An index that has lost its data must not empty its mirror.
             return "its page is missing, and upstream lists no project of this mirror"
         # Upstream caches its list and its pages apart, so they can contradict each other for a
