@@ -42,9 +42,9 @@ if TYPE_CHECKING:
 
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.base.http.own_urls import OwnUrls
+    from dpip.projects.inputs import ProjectInputs
     from dpip.projects.model import Indexes
     from dpip.projects.project import UserProject
-    from dpip.resolver.formats.requirements_txt import Inputs
     from dpip.settings import Settings
 
 
@@ -204,7 +204,9 @@ def _lock_pins(project: UserProject, indexes: Indexes) -> Iterator[_Pin]:
             yield pin._replace(indexes=(), is_local=True)
 
 
-def _requirement_pins(inputs: Inputs, project: UserProject, indexes: Indexes) -> Iterator[_Pin]:
+def _requirement_pins(
+    inputs: ProjectInputs, project: UserProject, indexes: Indexes
+) -> Iterator[_Pin]:
     """Yield each pin that an install may take. A constraint may be for an indirect dependency."""
     linked, pages = _linked_releases(project), _link_pages(project, indexes)
     asked = [index.url for index in indexes.asked]
@@ -227,7 +229,7 @@ def _requirement_pins(inputs: Inputs, project: UserProject, indexes: Indexes) ->
             yield _Pin(release[0], str(release[1]), (), (), is_local=True)
 
 
-def _omissions(parts: Sequence[Inputs], pinned: Collection[str]) -> list[str]:
+def _omissions(parts: Sequence[ProjectInputs], pinned: Collection[str]) -> list[str]:
     """Return what some requirements have besides pins, each thing once."""
     required = {given.requirement.name for inputs in parts for given in inputs.requirements}
     unpinned = sorted(required.difference(pinned, [""]))
