@@ -238,7 +238,7 @@ async def test_a_wrong_source_is_explained(office: Office) -> None:
             (office.index.origin, "returned 404", check_url),
             (f"{office.index.url}demo/", check_url),
             (site, f"found no wheels or source distributions in {site}", check_url),
-            (f"{site}/links/", "found no wheels or source distributions", check_url),
+            (f"{site}/links/", "something else than the project's page", "use the URL that pip"),
             (nowhere, f"{nowhere} cannot be reached: ", "hint: check the URL and the network"),
             (str(office.folder), "is not the http or https URL", "twine"),
         ):

@@ -18,6 +18,7 @@ from dpip.base.http.pauses import Patience, Pauses
 from dpip.base.http.urls import index_root
 from dpip.base.pip.config import connection_settings
 from dpip.base.system.files import create, sync
+from dpip.simple.answers import NOT_A_PAGE
 from dpip.simple.client import IndexClient, ask, body, check_not_busy, file_too_large, patiently
 from dpip.simple.model import File, is_valid_name
 from dpip.simple.names import normalize
@@ -152,6 +153,8 @@ class ImportSource:
             raise NoResponse(message, hint="check the URL and the network") from None
         except UpstreamUnavailable as error:
             error.hint = CHECK_URL if error.retry_after is None else _TRY_AGAIN
+            if error.cause == NOT_A_PAGE:
+                error.hint = f"{CHECK_URL}; if it is right, {_TRY_AGAIN}"
             raise
         except (ProjectNotFound, UpstreamInvalid) as error:
             error.hint = error.hint or CHECK_URL

@@ -34,10 +34,13 @@ from dpip.projects.lookup import BY_NAME
 from dpip.projects.uv import python_preference, root_folder, script_of
 from dpip.projects.without_builds import working_directory
 from dpip.resolver.markers.environment import current_target
+from dpip.tools import command_line
+from dpip.tools.files import PROJECT_FILE
+from dpip.tools.pip import PIP
 from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Iterable, Mapping, Sequence
 
     from dpip.resolver.markers.environment import Target
     from dpip.tools import Tool
@@ -94,6 +97,14 @@ class Pythons:
         if tool is UV:
             return self._for_uv(path, tool)
         return self._for_others(path, tool, is_named=is_named)
+
+    def candidates_for_command(self, argv: Sequence[str]) -> list[str]:
+        """Return the versions with which a command may install in the working directory."""
+        command = command_line(argv, Path.cwd(), self._environ)
+        tool = command.tool
+        if tool is UV and not (command.uses_project or self.chosen(UV)):
+            tool = PIP  # Like that, `uv pip` takes the environment that is active or on PATH.
+        return list(self.candidates(Path(PROJECT_FILE), tool))
 
     def _for_uv(self, path: Path, tool: Tool) -> dict[str, str]:
         allowed, named = projects.read(path).python, in_version_file(path.parent)

@@ -29,7 +29,6 @@ from dpip.features.prefetch.running.observed import observed_files, wheels_in
 from dpip.features.prefetch.running.scratch import scratch_folder
 from dpip.features.team.status import ensure_current
 from dpip.projects.uv import is_script
-from dpip.resolver.inputs import PROJECT_FILE
 from dpip.resolver.markers.environment import current_target
 from dpip.tools import (
     environment_managers_in,
@@ -38,8 +37,6 @@ from dpip.tools import (
     package_tool,
 )
 from dpip.tools.calls import possible_installer_options
-from dpip.tools.pip import PIP
-from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -76,7 +73,7 @@ def record(
     # `uvx tox` fetches tox itself, and so seems to have fetched something, even if tox does not.
     reuses = (folder / ".tox").exists() and may_reuse_tox_environments(command)
     # Before the command: afterwards, a Python that is asked for its version may run a new package.
-    usual_pythons = _usual_pythons(command)
+    usual_pythons = Pythons(os.environ).candidates_for_command(command)
     with scratch_folder(settings.home) as caches, _output_to_stderr(as_json):
         variables = {name: str(caches / name.lower()) for name in _CACHES} | _FOR_UV
         fallback = "nothing is kept"
@@ -142,13 +139,6 @@ def _files_run_by(command: Sequence[str]) -> Iterator[unread.UnreadFile]:
     for argument in filter(is_script, command):
         if script := unread.unread_script(Path(argument)):
             yield script
-
-
-def _usual_pythons(command: Sequence[str]) -> list[str]:
-    pythons, tool = Pythons(os.environ), package_tool(command)
-    if tool is UV and "pip" in command[1:2] and not pythons.chosen(UV):
-        tool = PIP  # Unlike `uv sync`, it installs into the environment that is active or on PATH.
-    return list(pythons.candidates(Path(PROJECT_FILE), tool))
 
 
 def _why_nothing(command: Sequence[str]) -> str:
