@@ -33,9 +33,9 @@ from dpip.projects.files import ProjectFiles, repository_of
 from dpip.projects.lookup import BY_NAME
 from dpip.projects.uv import python_preference, root_folder, script_of
 from dpip.projects.without_builds import working_directory
+from dpip.resolver.inputs import PROJECT_FILE
 from dpip.resolver.markers.environment import current_target
 from dpip.tools import command_line
-from dpip.tools.files import PROJECT_FILE
 from dpip.tools.pip import PIP
 from dpip.tools.uv import UV
 
