@@ -19,11 +19,15 @@ Outcome = subprocess.CompletedProcess[str]
 
 
 class Command(NamedTuple):
-    """In `arguments`, OUT is a path for the result, and NEEDS a file with both packages."""
+    """In `arguments`, OUT is a path for the result, and NEEDS a file with both packages.
+
+    `check` has the arguments of a command that succeeds only if this one has done its whole job.
+    """
 
     arguments: str
     is_right: Callable[[Path, Outcome], bool] = lambda _out, _done: True
     installs: bool = False
+    check: str | None = None
 
     def run(self, machine: Machine, out: Path, needs: str = "requirements.txt") -> Outcome:
         words = {"OUT": out, "NEEDS": needs, "PYTHON": sys.executable}
@@ -60,8 +64,8 @@ LONG = {
     "download": Command("download -d OUT -r NEEDS", _has_wheels, installs=True),
     "resolve": Command("resolve --refresh -r NEEDS", _has_pins),
     "resolve-download": Command("resolve --download OUT -r NEEDS", _has_wheels),
-    "prefetch": Command("prefetch NEEDS"),
-    "snapshot": Command("snapshot create NEEDS -o OUT", _is_file),
+    "prefetch": Command("prefetch NEEDS", check="prefetch --check NEEDS"),
+    "snapshot": Command("snapshot create NEEDS -o OUT", _is_file, check="snapshot show OUT"),
     "wheelhouse": Command("snapshot create NEEDS --format wheelhouse -o OUT", _has_wheels),
     "pack": Command("pack -r NEEDS -m this -o OUT", _is_file),
 }

@@ -1,14 +1,20 @@
 """The index holds a long command at one of its steps, while another command runs to its end."""
 
 import contextlib
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from tests.at_once.commands import DISTURBING, LARGE, LONG, SMALL, Command
+from tests.features.snapshots.exporting import export
 from tests.lib.waiting import until
 
+from dpip.features.snapshots.commands import _verified
+from dpip.features.snapshots.importing import store_index
 from dpip.home import Home
+from dpip.store.archives.content_store import opened
+from dpip.store.databases import Databases
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
 
@@ -60,6 +66,9 @@ def test_the_result_is_that_of_one_of_the_two_orders(user, index, name, step, ot
         ThreadPoolExecutor() as threads,
         held(index, STEPS[step], lambda: command.run(user, out)) as running,
     ):
+        if running.done():
+            assert running.result().returncode == 0, running.result().stderr
+            pytest.skip("the command has no such step")
         if step == "file" and name in {"prefetch", "snapshot", "wheelhouse"}:
             wait_until_small_file_is_stored(user, running)
         second = threads.submit((DISTURBING | {"block": BLOCK}).get(other, command).run, user, out)
@@ -77,7 +86,10 @@ def test_the_result_is_that_of_one_of_the_two_orders(user, index, name, step, ot
     else:
         assert first.returncode == 0, first.stdout + first.stderr + user.log()
         assert command.is_right(out, first), first.stdout + first.stderr
-    if other == "block" and command.installs and index.count(STEPS[step]):
+    if command.check and other != "block":
+        checked = Command(command.check).run(user, out)
+        assert checked.returncode == 0, checked.stdout + checked.stderr
+    if other == "block" and command.installs:
         assert first.returncode == 1, "the block was made before the install had ended"
     assert not user.json("store", "verify")["findings"]
 
@@ -97,3 +109,45 @@ def test_the_size_limit_spares_what_a_running_snapshot_has_downloaded(user, inde
         - index.count(f"/packages/{SMALL.filename}.metadata")
         == 1
     )
+
+
+@pytest.mark.full_except("install")
+@pytest.mark.parametrize("name", ["install", "pip", "uv", "download"])
+def test_a_further_block_is_not_missed_either(user, index, name):
+    user.dpip("block", "sofa", "--why", "malware")
+    out = user.project / "out"
+    with held(index, STEPS["file"], lambda: LONG[name].run(user, out)) as running:
+        user.dpip(*BLOCK.arguments.split())
+    done = running.result()
+    assert (done.returncode, "lamp" in done.stderr, "blocked" in done.stderr) == (1, True, True)
+
+
+@pytest.mark.full_except("stop")
+@pytest.mark.parametrize("other", DISTURBING)
+def test_the_sync_of_a_mirror_goes_on(user, index, other):
+    user.dpip("mirror", "init", "--yes", "--allow", "lamp", "--allow", "desk")
+    user.dpip("install", "lamp")
+    with held(index, STEPS["file"], lambda: user.dpip("mirror", "sync")) as running:
+        assert DISTURBING[other].run(user, user.project).returncode == 0
+    running.result()
+    assert user.json("mirror", "status")["complete"]
+
+
+def test_a_block_is_not_missed_if_the_node_cannot_come_back(user, index):
+    user.dpip("node", "start", "--index-url", index.url)
+    script = "import os, sys; os.system(' && '.join(sys.argv[1:]))"
+    dpip = f"{sys.executable} -m dpip"
+    steps = [f"{dpip} {BLOCK.arguments}", f"{dpip} node stop"]
+    done = user.dpip("run", "--", sys.executable, "-c", script, *steps, code=1)
+    assert "blocked while the command was running" in done.stderr
+
+
+def test_an_import_keeps_the_files_that_it_has_stored_so_far(user, tmp_path):
+    car = tmp_path / "shop.car"
+    export(car, [SMALL, LARGE])
+    with opened(user.data) as archives, Databases(user.data) as databases:
+        with _verified(car, archives, databases, quiet=True) as snapshot:
+            store_index(
+                archives, databases.catalog, snapshot, lambda *_: DISTURBING["gc"].run(user, car)
+            )
+        assert all(archives.named(file.filename) for file in (SMALL, LARGE))

@@ -1,6 +1,8 @@
 """A node whose home is gone, and commands that start, stop and restart one at the same time."""
 
 import shutil
+import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -11,6 +13,7 @@ from tests.lib.waiting import until
 from dpip.base.system.databases import mark_damaged
 from dpip.base.system.locks import try_lock
 from dpip.home import Home
+from dpip.ipc.admin import AdminCommand, AnswerLost, RepeatableCommand, ask_if_running
 from dpip.ipc.process import is_alive, read_record
 
 pytestmark = [pytest.mark.process, pytest.mark.timeout(600)]
@@ -84,3 +87,38 @@ def test_a_download_removes_the_part_of_a_file_that_is_complete(user):
     command.run(user, out)
     (out / "lamp-1.0-py3-none-any.whl.part").write_bytes(b"of a killed command")
     assert command.is_right(out, command.run(user, out))
+
+
+def test_stops_beside_restarts_all_succeed(user):
+    user.dpip("node", "start")
+    with ThreadPoolExecutor() as threads:
+        list(threads.map(lambda action: user.dpip("node", action), ["restart", "stop"] * 2))
+
+
+def test_maintenance_ends_with_its_node(tmp_path):
+    ended = subprocess.Popen([sys.executable, "-c", ""])
+    ended.wait()
+    worker = [sys.executable, "-m", "dpip.node.maintenance.worker", str(ended.pid)]
+    done = subprocess.run([*worker, tmp_path / "home", "0", "0"], check=False)
+    assert (done.returncode, list(tmp_path.iterdir())) == (1, [])
+
+
+@pytest.mark.parametrize("kind", [AdminCommand, RepeatableCommand])
+def test_only_a_harmless_change_is_sent_to_the_next_node(user, kind):
+    user.dpip("node", "start")
+    sent = []
+
+    def question(admin):
+        sent.append(admin.node.pid)
+        if len(sent) > 1:
+            return "answered"
+        with admin._request(kind("reload"), "", "{}", None):
+            user.dpip("node", "restart")
+            raise ConnectionResetError
+
+    if kind is RepeatableCommand:
+        assert ask_if_running(user.data, question) == "answered"
+    else:
+        with pytest.raises(AnswerLost):
+            ask_if_running(user.data, question)
+    assert len(set(sent)) == (2 if kind is RepeatableCommand else 1)

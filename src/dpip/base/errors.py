@@ -160,6 +160,13 @@ class DiskFull(DpipError):
     default_hint = "free some space, run `dpip store gc`, or set DPIP_HOME to a larger disk"
 
 
+class StoreBusy(DpipError):
+    """The content store, or a program that it needs, cannot be used now."""
+
+    slug = "store-busy"
+    default_hint = "try again; another dpip may be working on the same data directory"
+
+
 class PortTaken(DpipError):
     """Another process listens on the node's address."""
 

@@ -129,6 +129,8 @@ class Timeouts(NamedTuple):
     """For a gateway that answers 429 to take requests again. Then reading from it fails."""
     publishing_lock: float = 1.0
     """For the lock of a published index, enough for a node's renewal. Then publishing fails."""
+    claims_lock: float = 30.0
+    """For another process to finish deleting a stored file. Then the command fails."""
 
     # Other work of the node
     first_feeds: float = 12.0

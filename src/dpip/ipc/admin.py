@@ -19,10 +19,11 @@ from urllib.parse import urlencode, urlsplit
 
 from dpip.base.errors import DpipError, NotRunning
 from dpip.base.http.node_proof import NotOurNode, require_proof
+from dpip.base.system.locks import attempts
 from dpip.base.timeouts import Timeouts
 from dpip.ipc.messages import read_json, read_json_lines, request
 from dpip.ipc.owner import Owner
-from dpip.ipc.process import attempts, is_locked, read_record, resume_if_suspended
+from dpip.ipc.process import is_locked, read_record, resume_if_suspended
 from dpip.ipc.starting import started_node
 
 if TYPE_CHECKING:
@@ -50,8 +51,8 @@ class NodeUnreachable(DpipError):
     default_hint = "if it runs in a container or on another machine, run this command there"
 
 
-class NotAsked(NotRunning):
-    """The node has not accepted a connection, so a request was not sent at all."""
+class AnswerLost(NotRunning):
+    """The node may have made a change before it ended, and it is not harmless to ask again."""
 
 
 class AdminHandler(NamedTuple):
@@ -69,6 +70,9 @@ class AdminOperation(Generic[T_co]):
     be of another version. Any other type needs `decode`, which makes it from the JSON value.
     """
 
+    is_repeatable = False
+    """Whether it is harmless to send it again, if it is not known to have arrived."""
+
     def __init__(self, name: str, decode: Callable[[Any], T_co] = lambda value: value) -> None:
         self.name = name
         self.decode = decode
@@ -77,6 +81,8 @@ class AdminOperation(Generic[T_co]):
 class AdminQuery(AdminOperation[T_co]):
     """An operation for `Admin.get`."""
 
+    is_repeatable = True
+
     def handled_by(self, function: Callable[..., Awaitable[T_co]]) -> AdminHandler:
         """Return the node's side of this query."""
         return AdminHandler(self.name, "GET", function)
@@ -84,9 +90,6 @@ class AdminQuery(AdminOperation[T_co]):
 
 class AdminCommand(AdminOperation[T_co]):
     """An operation for `Admin.post`."""
-
-    is_repeatable = False
-    """Whether it is harmless to send it again, if it is not known to have arrived."""
 
     def handled_by(self, function: Callable[..., Awaitable[T_co]]) -> AdminHandler:
         """Return the node's side of this command."""
@@ -105,6 +108,12 @@ class AdminStream(AdminOperation[T_co]):
     def handled_by(self, function: Callable[..., AsyncIterator[T_co]]) -> AdminHandler:
         """Return the node's side of this operation, given an asynchronous generator."""
         return AdminHandler(self.name, "POST", function)
+
+
+class RepeatableStream(AdminStream[T_co]):
+    """A long operation that continues its work when it is sent again."""
+
+    is_repeatable = True
 
 
 def _decode_servers(value: object) -> list[ListedServer]:
@@ -137,7 +146,7 @@ RELOAD: AdminCommand[None] = RepeatableCommand("reload")
 CHECK_FINDINGS: AdminCommand[None] = RepeatableCommand("check_findings")
 RETRY_SKIPPED: AdminCommand[None] = RepeatableCommand("retry_skipped")
 SETTLE_PAGES: AdminCommand[None] = RepeatableCommand("settle_pages")
-CATCH_UP: AdminCommand[bool] = AdminCommand("catch_up")
+CATCH_UP: AdminCommand[bool] = RepeatableCommand("catch_up")
 STORE_REPOSITORY: AdminCommand[None] = RepeatableCommand("store_repository")
 END_COMMAND: AdminCommand[list[str]] = RepeatableCommand("end_command")
 STORE_FROM_PIP_CACHE: AdminCommand[None] = RepeatableCommand("store_from_pip_cache")
@@ -172,37 +181,41 @@ class Admin:
     def get(self, query: AdminQuery[T_co], /, **arguments: object) -> T_co:
         """Send a query. Arguments are sent as strings."""
         encoded = urlencode(arguments, errors="surrogateescape")
-        with self._request(f"{query.name}?{encoded}", None, TIMEOUT) as response:
+        with self._request(query, f"?{encoded}", None, TIMEOUT) as response:
             return query.decode(read_json(response))
 
     def post(self, command: AdminCommand[T_co], /, **arguments: object) -> T_co:
         """Send a command, which has taken effect when this returns. Arguments are sent as JSON."""
-        with self._request(command.name, json.dumps(arguments), TIMEOUT) as response:
+        with self._request(command, "", json.dumps(arguments), TIMEOUT) as response:
             return command.decode(read_json(response))
 
     def stream(self, operation: AdminStream[T_co], /, **arguments: object) -> Generator[T_co]:
         """Run a long operation and yield its reports. Closing the iterator cancels it."""
-        with self._request(operation.name, json.dumps(arguments), None) as response:
+        with self._request(operation, "", json.dumps(arguments), None) as response:
             for report in read_json_lines(response):
                 if "error" in report:
                     raise _error(report)
                 yield operation.decode(report)
 
+    def ask(self, question: Callable[[Admin], T]) -> T:
+        """Return the answer to a question that takes a stream. A `NodeLink` may ask it again."""
+        return question(self)
+
     @contextlib.contextmanager
     def _request(
-        self, path: str, body: str | None, timeout: float | None
+        self, operation: AdminOperation[Any], query: str, body: str | None, timeout: float | None
     ) -> Iterator[HTTPResponse]:
         node = self.node
         resume_if_suspended(self._home, node)
         headers = {"Authorization": f"Bearer {self._owner.admin_token(node.pid, node.started)}"}
-        failure: type[NotRunning] = NotAsked
+        path, failure = f"/admin/{operation.name}{query}", NotRunning
         try:
             # An operation may take long, but a node that works proves itself at once.
             seconds = Timeouts.from_environment().node_settling
             connection = connect(node.url, self._owner.token(), pid=node.pid, timeout=seconds)
             connection.settimeout(timeout)
-            failure = NotRunning
-            with request(connection, node.url, f"/admin/{path}", headers, body) as response:
+            failure = NotRunning if operation.is_repeatable else AnswerLost
+            with request(connection, node.url, path, headers, body) as response:
                 if response.status != 200:
                     raise _error(read_json(response))
                 yield response
@@ -211,7 +224,7 @@ class Admin:
 
 
 def ask_if_running(home: Path, question: Callable[[Admin], T]) -> T | None:
-    """Ask the node of a home; None if there is none, also if it ends before it is asked.
+    """Ask the node of a home; None if there is none, also if it ends meanwhile.
 
     For a command that starts no node. Raises the errors of `Admin`.
     """
@@ -219,7 +232,9 @@ def ask_if_running(home: Path, question: Callable[[Admin], T]) -> T | None:
     while admin is not None:
         try:
             return question(admin)
-        except NotAsked:
+        except AnswerLost:
+            raise
+        except NotRunning:
             asked, admin = admin, Admin.find(home)
             if admin is not None and admin.node == asked.node:
                 raise

@@ -11,13 +11,12 @@ import functools
 import json
 import os
 import sys
-import time
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip import __version__
 from dpip.base.errors import AlreadyRunning, HomeNotWritable
 from dpip.base.system.files import open_shared, remove, replace
-from dpip.base.system.locks import is_held, try_lock
+from dpip.base.system.locks import is_held, wait_for_lock
 from dpip.base.system.processes import is_suspended, resume, start_time
 from dpip.home import Home, check_owner, disk_errors, prepare
 from dpip.ipc.code import code_digest, code_state, installation_paths
@@ -62,23 +61,6 @@ class RunningNode(NamedTuple):
         if self.version != __version__:
             return False
         return self.code_state == code_state() or self.code_digest == code_digest()
-
-
-def attempts(seconds: float, interval: float) -> Iterator[None]:
-    """Yield at once, and again after each interval, until the seconds have passed."""
-    deadline = time.monotonic() + seconds
-    yield
-    while time.monotonic() <= deadline:
-        time.sleep(interval)
-        yield
-
-
-def wait_for_lock(lock: Path, seconds: float) -> Callable[[], None]:
-    """Take a lock, and return what releases it. Raises TimeoutError and other kinds of OSError."""
-    for _ in attempts(seconds, 0.01):
-        with contextlib.suppress(TimeoutError):
-            return try_lock(lock)
-    raise TimeoutError(lock)
 
 
 @contextlib.contextmanager

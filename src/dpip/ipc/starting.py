@@ -15,9 +15,10 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import AlreadyRunning, NotRunning
 from dpip.base.system.files import remove
+from dpip.base.system.locks import attempts
 from dpip.base.timeouts import Timeouts
 from dpip.home import Home
-from dpip.ipc.process import attempts, home_lock, is_locked, read_record
+from dpip.ipc.process import home_lock, is_locked, read_record
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

@@ -6,6 +6,7 @@ import threading
 
 import pytest
 
+from dpip.base.errors import StoreBusy
 from dpip.base.system.claims import Claims, FileClaim
 from dpip.base.system.locks import writing_folder
 
@@ -55,3 +56,9 @@ def test_writers_take_turns_in_a_folder_that_each_leaves_empty(tmp_path):
     for thread in threads:
         thread.join()
     assert turns == [True] * 600
+
+
+def test_a_suspended_deletion_is_reported_and_holds_nobody_up_for_good(tmp_path, monkeypatch):
+    monkeypatch.setenv("DPIP_TIMEOUTS", "claims_lock=0")
+    with Claims(tmp_path).deleting("lamp-1.0.zip"), pytest.raises(StoreBusy, match="deleting"):
+        FileClaim(tmp_path).__enter__()

@@ -321,6 +321,11 @@ def settings_on(
     return read_settings((), environ)
 
 
+def settings_without_python(environ: Mapping[str, str]) -> PipSettings:
+    """Like `pip_settings`, but from the documented paths, so that no Python is started."""
+    return read_settings(filter(os.path.isfile, _possible_files(environ)), environ)
+
+
 def is_set_up(environ: Mapping[str, str]) -> bool:
     """Return whether `dpip setup` has written to a file that pip may read."""
     return any(ADDED in _text(path) for path in _possible_files(environ))

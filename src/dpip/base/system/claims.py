@@ -16,10 +16,12 @@ import os
 import time
 from typing import TYPE_CHECKING, Self
 
-from dpip.base.system.locks import is_held, try_lock, writing
+from dpip.base.errors import StoreBusy
+from dpip.base.system.locks import is_held, try_lock, wait_for_lock
+from dpip.base.timeouts import Timeouts
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
     from pathlib import Path
 
 _NAMES = ".names"
@@ -63,9 +65,14 @@ class Claims:
 
     def __init__(self, folder: Path | None, own: FileClaim | None = None) -> None:
         self._folder = folder
-        self._own = own.path if own else None
+        self._own = own
         self._read: dict[Path, tuple[int, set[str]]] = {}
         """The size and the names of each list, which only grows."""
+
+    def add(self, filenames: Iterable[str]) -> None:
+        """Add files to the caller's own claim."""
+        assert self._own is not None, "only a command claims files"
+        self._own.add(filenames)
 
     @contextlib.contextmanager
     def deleting(self, filename: str) -> Iterator[bool]:
@@ -90,7 +97,7 @@ class Claims:
         for claim in self._folder.glob("[0-9]*-*.lock") if self._folder else ():
             if not is_held(claim):
                 _remove(claim)
-            elif claim != self._own:
+            elif self._own is None or claim != self._own.path:
                 running.append(claim)
         return running
 
@@ -111,8 +118,18 @@ def _excluding_others(folder: Path | None) -> Iterator[None]:
         if folder is not None:
             with contextlib.suppress(OSError):
                 folder.mkdir(mode=0o700, exist_ok=True)
-                stack.enter_context(writing(folder / "claims.lock"))
+                stack.callback(_lock_all_claims(folder))
         yield
+
+
+def _lock_all_claims(folder: Path) -> Callable[[], None]:
+    try:
+        return wait_for_lock(folder / "claims.lock", Timeouts.from_environment().claims_lock)
+    except TimeoutError:
+        raise StoreBusy(
+            "another command is deleting stored files, and does not finish",
+            hint="if `dpip store gc` is suspended, let it go on or end it",
+        ) from None
 
 
 def _remove(claim: Path) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
+import time
 from typing import TYPE_CHECKING
 
 from dpip.base.system.folders import ensure_folder
@@ -32,6 +33,23 @@ def try_lock(path: Path) -> Callable[[], None]:
         unlock()
 
     return release
+
+
+def wait_for_lock(lock: Path, seconds: float) -> Callable[[], None]:
+    """Take a lock, and return what releases it. Raises TimeoutError and other kinds of OSError."""
+    for _ in attempts(seconds, 0.01):
+        with contextlib.suppress(TimeoutError):
+            return try_lock(lock)
+    raise TimeoutError(lock)
+
+
+def attempts(seconds: float, interval: float) -> Iterator[None]:
+    """Yield at once, and again after each interval, until the seconds have passed."""
+    deadline = time.monotonic() + seconds
+    yield
+    while time.monotonic() <= deadline:
+        time.sleep(interval)
+        yield
 
 
 def _lock(path: Path) -> Callable[[], None]:

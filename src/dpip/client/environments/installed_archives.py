@@ -225,6 +225,7 @@ def _ensure_roots(content_store: Archives, files: list[FileRecord]) -> dict[str,
     A file has a root only once it is in the IPFS content store, so it is added there if necessary.
     """
     roots = {}
+    content_store.claims.add(file.filename for file in files)
     for file in files:
         downloaded = content_store.files.find(file.sha256 or "", file.filename)
         if downloaded is not None:

@@ -27,7 +27,7 @@ from dpip.base.git.sources import filename_for
 from dpip.client.git.archives import add_archive, add_ref, create_repository
 from dpip.client.git.records import MAX_RECORD, read_indirect, read_ref
 from dpip.home import Home, disk_errors
-from dpip.ipc.admin import REPOSITORY, STORE_REPOSITORY, connect
+from dpip.ipc.admin import REPOSITORY, STORE_REPOSITORY
 from dpip.ipc.messages import read_json, request
 
 if TYPE_CHECKING:
@@ -153,11 +153,12 @@ class NodeRepositories:
 
     def download(self, stored: StoredFile, target: IO[bytes]) -> None:
         """Write an archive or a record to a file. The node fetches and stores it if necessary."""
-        url = self._link.node.url
         path = f"/files/{stored.sha256}/{stored.filename}"
         headers = {"Authorization": f"Bearer {self._link.token}"}
         try:
-            with request(connect(url, self._link.token), url, path, headers) as response:
+            if (connection := self._link.connect()) is None:
+                raise RepositoryUnusable("the node has ended")
+            with request(connection, self._link.node.url, path, headers) as response:
                 if response.status != 200:
                     reported: ReportedError = read_json(response)
                     raise RepositoryUnusable(reported["message"])

@@ -88,7 +88,7 @@ class Redirects:
         self._node = NodeRepositories(home, link)
         self._environ = environ
         self._report = report
-        is_offline = offline or queries.is_offline(link.node.url)
+        is_offline = offline or link.ask(lambda node: queries.is_offline(node.url))
         self._stored = StoredSources(self._node, environ, is_offline=is_offline)
 
     @contextmanager

@@ -31,6 +31,7 @@ from dpip.base.errors import (
 from dpip.base.pip.variables import (
     with_absolute_paths,
 )
+from dpip.base.system.locks import attempts
 from dpip.base.system.processes import (
     DETACHED,
     kill,
@@ -49,7 +50,6 @@ from dpip.ipc.admin import (
 )
 from dpip.ipc.process import (
     RunningNode,
-    attempts,
     is_alive,
     is_locked,
     may_signal,

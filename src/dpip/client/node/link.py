@@ -15,7 +15,7 @@ from dpip.base.errors import DpipError, NotRunning
 from dpip.client.node import on_demand
 from dpip.client.node.users import register_and_lock
 from dpip.client.node.waits import WaitNotices
-from dpip.ipc.admin import NODE_SETTINGS, Admin, NotAsked, connect
+from dpip.ipc.admin import NODE_SETTINGS, Admin, AnswerLost, connect
 from dpip.ipc.owner import Owner
 from dpip.ipc.starting import started_node
 from dpip.settings import SELECT_PACKAGES, comparable
@@ -30,6 +30,8 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
 
 T = TypeVar("T")
+MAX_NODES = 10
+"""How many nodes in turn get one question, which may be what makes them crash."""
 
 
 class NodeLink:
@@ -93,19 +95,19 @@ class NodeLink:
                     return self._connect(node)
         return None
 
-    def ask(self, question: Callable[[RunningNode], T], *, is_repeatable: bool = True) -> T:
+    def ask(self, question: Callable[[RunningNode], T]) -> T:
         """Return the node's answer to a question. If that node has ended, the next one is asked.
 
-        Unless the question `is_repeatable`, that happens only if it has not been sent yet.
+        That does not happen after `AnswerLost`.
         """
-        while True:
+        for _ in range(MAX_NODES - 1):
             node = self.node
             try:
                 return question(node)
             except NotRunning as error:
-                may_repeat = is_repeatable or isinstance(error, NotAsked)
-                if not (may_repeat and self._find_other_than(node)):
+                if isinstance(error, AnswerLost) or not self._find_other_than(node):
                     raise
+        return question(self.node)
 
     def _find_other_than(self, node: RunningNode) -> bool:
         """Look for the home's node after one has not answered; return whether it is another."""
@@ -153,20 +155,20 @@ class NodeLink:
 
 
 class _LinkedAdmin(Admin):
-    """The admin API of whichever node a link has. A stream that breaks off is not continued."""
+    """The admin API of whichever node a link has. A stream is sent again only through `ask`."""
 
     def __init__(self, home: Path, link: NodeLink) -> None:
         super().__init__(home, link.node)
         self._link = link
 
     def get(self, query: AdminQuery[T], /, **arguments: object) -> T:
-        return self._link.ask(lambda node: self._of(node).get(query, **arguments))
+        return self.ask(lambda admin: admin.get(query, **arguments))
 
     def post(self, command: AdminCommand[T], /, **arguments: object) -> T:
-        return self._link.ask(
-            lambda node: self._of(node).post(command, **arguments),
-            is_repeatable=command.is_repeatable,
-        )
+        return self.ask(lambda admin: admin.post(command, **arguments))
+
+    def ask(self, question: Callable[[Admin], T]) -> T:
+        return self._link.ask(lambda node: question(self._of(node)))
 
     def _of(self, node: RunningNode) -> Admin:
         self.node = node

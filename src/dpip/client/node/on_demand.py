@@ -42,6 +42,7 @@ from dpip.base.errors import (
 from dpip.base.files.cache_directory import state
 from dpip.base.http.addresses import is_loopback
 from dpip.base.http.invitation import Invitation
+from dpip.base.system.locks import attempts
 from dpip.base.timeouts import Timeouts
 from dpip.client.node import node_environment
 from dpip.client.node.control import (
@@ -67,7 +68,6 @@ from dpip.ipc.admin import (
 from dpip.ipc.owner import Owner
 from dpip.ipc.process import (
     RunningNode,
-    attempts,
     is_locked,
     read_record,
     resume_if_suspended,

@@ -15,16 +15,18 @@ from collections import Counter
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import HomeNotWritable
+from dpip.base.system.locks import attempts, wait_for_lock
 from dpip.base.system.processes import start_time
 from dpip.base.timeouts import Timeouts
 from dpip.home import Home, prepare
-from dpip.ipc.process import attempts, read_record, wait_for_lock
+from dpip.ipc.process import read_record
 from dpip.ipc.starting import announcing_slow_start
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
+_LOCK = "users.lock"
 _LOOK_INTERVAL = 0.5
 """Seconds between two looks at whether the wait for the lock is still needed."""
 
@@ -53,10 +55,20 @@ def register_and_lock(home: Path, unless: Callable[[], bool] = lambda: False) ->
             folder.mkdir(exist_ok=True)
             # The process that has the lock may have to stop one node and start another.
             seconds = timeouts.node_start + timeouts.node_stop
-            if _lock_unless(stack, folder / "users.lock", seconds, unless):
+            if _lock_unless(stack, folder / _LOCK, seconds, unless):
                 has_others = _has_others(folder, own_filename)
             (folder / own_filename).write_text(start_time(os.getpid()) or "")
         yield has_others
+
+
+@contextlib.contextmanager
+def excluding_restarts(home: Path) -> Iterator[None]:
+    """Keep other commands from starting or restarting a running node during a block."""
+    with contextlib.ExitStack() as stack:
+        lock, seconds = Home(home).node_users / _LOCK, Timeouts.from_environment().node_settling
+        with contextlib.suppress(OSError):
+            stack.callback(wait_for_lock(lock, seconds))
+        yield
 
 
 def _lock_unless(

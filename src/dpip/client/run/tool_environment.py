@@ -36,6 +36,7 @@ from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, origin_of
 from dpip.base.pip.config import settings_on
 from dpip.base.pip.indexes import is_public_index
+from dpip.base.system.claims import FileClaim
 from dpip.client.command.command_files import ToolCommand
 from dpip.client.command.locked_hashes import LockedHashes, allowed_hashes
 from dpip.client.command.named_files import NamedFiles, named_files
@@ -64,6 +65,7 @@ from dpip.client.run.without_node import (
     check_bypasses,
     go_without_node_or_raise,
     may_go_without_node,
+    refuse_unchecked_result,
 )
 from dpip.home import Home
 from dpip.ipc.admin import END_COMMAND, PREFETCHED, STORE_FROM_PIP_CACHE
@@ -164,6 +166,7 @@ def open_node_session(
             raise
         go_without_node_or_raise(settings, additions, error, fallback_message)
         yield None
+        refuse_unchecked_result(additions.rules_in_force(settings))
         return
     # pip fails if a configured CA bundle is missing. dpip's own installer must then fail too,
     # although it never starts the proxy, which would notice that.
@@ -480,17 +483,23 @@ def _locked_hashes(run: ToolRun, node: _NodeFacts, find_links: Sequence[str]) ->
     return LockedHashes(read_hashes, are_public=all(map(public_hosts.lists, sources)))
 
 
+@contextlib.contextmanager
 def _git_variables(
     command: ToolCommand, settings: Settings, node: _NodeFacts, report: ProxyReport
-) -> contextlib.AbstractContextManager[Mapping[str, str]]:
-    """Return a context with the variables that lead git to the node's copies of repositories."""
+) -> Iterator[Mapping[str, str]]:
+    """Yield the variables that lead git to the node's copies of repositories."""
     sources = git_sources(command)
     if not (sources or node.indirect_repositories or report.is_recording):
-        return contextlib.nullcontext({})
+        yield {}
+        return
     from dpip.client.git.redirects import Redirects  # noqa: PLC0415 - rarely needed
 
+    home = Home(settings.home)
     redirects = Redirects(settings.home, node.link, command.environ, report)
-    return redirects.variables(sources, node.indirect_repositories)
+    with FileClaim(home.claims) as claim:
+        claim.add([home.repositories.name])
+        with redirects.variables(sources, node.indirect_repositories) as variables:
+            yield variables
 
 
 def _add_tool_variables(

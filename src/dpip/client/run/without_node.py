@@ -159,6 +159,15 @@ def may_go_without_node(settings: Settings, additions: ToolAdditions, error: Dpi
     return not _needs_node(settings, additions)
 
 
+def refuse_unchecked_result(rules: RulesInForce) -> None:
+    """Raise DpipError if a home has got its first block during a command that has no node."""
+    if RulesInForce.WITHHELD_RELEASES in rules:
+        raise DpipError(
+            "a release was blocked while the command was running, and no node could check it",
+            hint="run the command again",
+        )
+
+
 def why_root_needs_home(home: Path, owner: int, additions: ToolAdditions) -> str:
     """Return why root cannot get the same packages without another user's home; "" if it can."""
 

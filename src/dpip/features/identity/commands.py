@@ -28,7 +28,7 @@ from dpip.features.identity.protocol import SignInUnavailable
 from dpip.features.identity.provider import discover
 from dpip.features.identity.rules import TrustRule
 from dpip.features.identity.server.trust import add_trust_rule, remove_trust_rule, trust_rules
-from dpip.ipc.admin import NODE_SETTINGS, Admin
+from dpip.ipc.admin import NODE_SETTINGS, ask_if_running
 from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
@@ -120,8 +120,8 @@ def _add(loaded: Settings, args: argparse.Namespace) -> None:
     _warn_of_mistakes(rule)
     warn_that_members_ignore_mirror_rules(loaded.home)
     # A service may have DPIP_PUBLIC_URL, which the administrator's shell lacks.
-    admin = Admin.find(loaded.home)
-    url = admin.get(NODE_SETTINGS)["public_url"] if admin else loaded.public_url
+    node_settings = ask_if_running(loaded.home, lambda admin: admin.get(NODE_SETTINGS))
+    url = node_settings["public_url"] if node_settings else loaded.public_url
     if not url.startswith("https://"):
         sys.stderr.write(
             "warning: signing in needs HTTPS, but the setting public_url is not an https URL\n"

@@ -51,6 +51,7 @@ from dpip.base.system.names import UnsafePath
 from dpip.base.system.places import expand_home
 from dpip.base.units import counted, format_duration
 from dpip.cli.streams import print_summary
+from dpip.client.node.link import NodeLink
 from dpip.features.install import messages
 from dpip.features.install.choosing import spelling
 from dpip.features.install.choosing.distributions import installed_in
@@ -79,6 +80,7 @@ from dpip.resolver.errors import CannotWrite
 from dpip.resolver.formats.requirements_txt import apply_names
 from dpip.resolver.installing import PipMayDiffer, PipRequest, admits
 from dpip.resolver.search.facts import Requirement
+from dpip.settings import load as load_settings
 from dpip.simple.filenames import release_of
 from dpip.tools import pip_versions
 
@@ -192,11 +194,10 @@ def _ends_command(error: DpipError) -> bool:
 def _refuse_blocked(examined: ExaminedCommand, urls: Iterable[str]) -> None:
     """Raise PackageBlocked if one of some URLs is that of a blocked archive on this machine."""
     paths = [local_path(url.partition("#")[0]) for url in urls if url.startswith("file:")]
-    if paths and (home := examined.command.home_with_rules):
-        from dpip.client.node import queries  # noqa: PLC0415 - slow, only with rules
-        from dpip.features.guard.copies import local_archives  # noqa: PLC0415 - the same
+    if paths and examined.command.home_with_rules:
+        from dpip.features.guard.copies import local_archives  # noqa: PLC0415 - only with rules
 
-        local_archives.refuse_blocked(queries.admin(home), paths)
+        local_archives.refuse_blocked(NodeLink(load_settings(for_node=True)).admin, paths)
 
 
 def _build_direct(

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, NotRequired, TypedDict
 import msgspec
 
 from dpip.features.mirror.sync.sync import SyncRound  # noqa: TC001 - msgspec reads the type
-from dpip.ipc.admin import AdminCommand, AdminStream, RepeatableCommand
+from dpip.ipc.admin import AdminCommand, AdminStream, RepeatableCommand, RepeatableStream
 
 if TYPE_CHECKING:
     from collections.abc import Collection
@@ -22,7 +22,7 @@ class SyncReport(TypedDict):
     """New messages for the user, such as why the sync is waiting."""
 
 
-SYNC: AdminStream[SyncReport] = AdminStream(
+SYNC: AdminStream[SyncReport] = RepeatableStream(
     "sync", lambda value: msgspec.convert(value, SyncReport)
 )
 WITHHELD_FILES: AdminCommand[Collection[str]] = RepeatableCommand("withheld_files", frozenset)

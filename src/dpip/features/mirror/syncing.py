@@ -82,15 +82,21 @@ def _sync_in_node(
 ) -> SyncRound:
     """Have a node sync once, and return what it has done."""
     state = SyncRound()
-    # A node may be restarted at any time. That is no reason to end `dpip mirror sync --follow`.
-    with contextlib.suppress(NotRunning):
-        for report in node.stream(
+
+    def run_round(admin: Admin) -> SyncRound:
+        nonlocal state
+        for report in admin.stream(
             SYNC, workers=limits.workers, max_wait=limits.max_wait, recheck=limits.recheck
         ):
             sys.stderr.writelines(f"note: {note}\n" for note in report.get("notes", ()))
             progress(state := report["round"])
             if report["done"]:
                 return state
+        raise NotRunning("the node has stopped")
+
+    # If no equal node can be started, that is still no reason to end `dpip mirror sync --follow`.
+    with contextlib.suppress(NotRunning):
+        return node.ask(run_round)
     state.problems.append("the node stopped during the sync; the next sync continues it")
     return state
 

@@ -338,6 +338,7 @@ def store_index(
 ) -> None:
     """Store and pin the public index of a CAR file. Raises the errors of the content store."""
     total, done, stored = sum(each.file.size for each in index.public), 0, set[bytes]()
+    archives.claims.add(verified.file.filename for verified in index.public)
     for each in index.public:
         progress(total, done)
         _store_archive(archives, catalog, each)

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import json
 import logging
+import os
 import shutil
 import sys
 import time
@@ -177,6 +178,7 @@ class StoreMaintenance:
             "-P",
             "-m",
             "dpip.node.maintenance.worker",
+            str(os.getpid()),
             *arguments(self._settings, limit),
             *flags,
             stdin=asyncio.subprocess.DEVNULL,

@@ -1,9 +1,9 @@
 """One round of content store maintenance, in a process of its own.
 
-`python -m dpip.node.maintenance.worker HOME HOT_SIZE STORE_SIZE [whole] [split-cold] [only-new]`
+`python -m dpip.node.maintenance.worker NODE_PID HOME HOT_SIZE STORE_SIZE [FLAG ...]`
 
-With `whole`, new archives are not split into chunks; with `split-cold`, those beyond the hot size
-are. With `only-new`, the round adds the archives that the catalog names, and lists no others.
+With the flag `whole`, new archives are not split into chunks; with `split-cold`, those beyond the
+hot size are. With `only-new`, the round adds the archives that the catalog names, and no others.
 
 This runs in a separate process with the lowest priority: splitting archives into chunks keeps all
 cores busy for seconds, and the node must go on answering. It may be killed at any time (see
@@ -13,6 +13,7 @@ cores busy for seconds, and the node must go on answering. It may be killed at a
 from __future__ import annotations
 
 import json
+import os
 import signal
 import sys
 import threading
@@ -37,6 +38,8 @@ from dpip.store.archives.install_cache import InstallCache
 from dpip.store.archives.partial_files import delete_partial_files
 from dpip.store.catalog.absences import MAX_ABSENCES
 from dpip.store.databases import Databases
+
+_LOOK_INTERVAL = 0.05
 
 
 def main(
@@ -96,8 +99,20 @@ def _trim_all_but_archives(databases: Databases, of_archives: int, store_size: i
     return Limit(databases, left_for_archives(store_size, bytecode, metadata))
 
 
+def _exit_with_node(pid: int) -> None:
+    """End this process once its node has ended: the home may be gone, or be another node's."""
+    while os.getppid() == pid:
+        time.sleep(_LOOK_INTERVAL)
+    os._exit(1)
+
+
 if __name__ == "__main__":
-    _, folder, hot, limit_, *flags = sys.argv
+    _, node_pid, folder, hot, limit_, *flags = sys.argv
+    # On Windows, a process keeps the ID of its parent, and a home cannot be deleted under a node.
+    if sys.platform != "win32":
+        if os.getppid() != int(node_pid):
+            sys.exit(1)
+        threading.Thread(target=_exit_with_node, args=[int(node_pid)], daemon=True).start()
     sys.exit(
         main(
             Path(folder),

@@ -37,6 +37,7 @@ from dpip.base.errors import (
     DpipError,
     HomeNotWritable,
     HomeTooOld,
+    StoreBusy,
     UsageError,
     missing_extra,
 )
@@ -99,13 +100,6 @@ class StoreDamaged(DpipError):
 
     slug = "store-damaged"
     default_hint = "run `dpip store verify --repair`"
-
-
-class StoreBusy(DpipError):
-    """The content store, or a program that it needs, cannot be used now."""
-
-    slug = "store-busy"
-    default_hint = "try again; another dpip may be working on the same data directory"
 
 
 class NotInStore(DpipError):
@@ -431,6 +425,8 @@ def _add_new(
     def add(file: StoredArchive) -> bool:
         try:
             archives.add(file.sha256, search=search, split=split)
+        except NotFound:
+            return False  # `dpip store gc` has removed it meanwhile.
         except OSError as error:
             if not is_about_one_file(error):
                 raise

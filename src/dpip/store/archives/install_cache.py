@@ -218,7 +218,9 @@ class InstallCache:
         return CacheSize(bytecode, prepared)
 
     def clear(self) -> None:
-        """Delete all entries."""
+        """Delete all entries. An install that reads one finds it whole or not at all."""
+        for path in self._list():
+            self._delete(path)
         shutil.rmtree(self._folder, ignore_errors=True)
 
     def _bytecode_entries(self) -> Iterator[_Entry]:

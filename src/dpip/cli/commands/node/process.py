@@ -19,6 +19,7 @@ from dpip.cli.arguments import add_json
 from dpip.cli.commands.node.logs import print_log
 from dpip.cli.output import print_result
 from dpip.client.node import control, on_demand, queries
+from dpip.client.node.users import excluding_restarts
 from dpip.client.setup import network, service, setup
 from dpip.home import Home
 from dpip.ipc.admin import NODE_UPSTREAM, Admin, NodeUnreachable, ask_if_running
@@ -66,7 +67,8 @@ def run(args: argparse.Namespace) -> int:
     if args.action == "logs":
         return print_log(settings.find_home(), args.lines, follow=args.follow)
     if args.action == "stop":  # also if the settings are invalid
-        return _stop(settings.find_home(), args.json)
+        with excluding_restarts(home := settings.find_home()):
+            return _stop(home, args.json)
     if args.action == "start" and args.for_shell:
         _start_for_shell(settings.find_home())
         return 0

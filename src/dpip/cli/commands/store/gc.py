@@ -192,9 +192,10 @@ def _trim_copies(config: settings.Settings, archives: Archives, args: argparse.N
     if args.dry_run:
         return False
     if args.cache:
-        # A running prefetch may be reading any of them.
-        if not archives.claims.names():
-            shutil.rmtree(Home(config.home).repositories, ignore_errors=True)
+        repositories = Home(config.home).repositories
+        with archives.claims.deleting(repositories.name) as is_free:
+            if is_free:
+                shutil.rmtree(repositories, ignore_errors=True)
         _drop_cached_copies_of_uploads(archives)
     if (split := splits_cold_archives(config)) or archives.has_recipes():
         disk.trim(archives, hot_size_of(config), split=split)

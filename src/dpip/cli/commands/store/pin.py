@@ -238,7 +238,9 @@ def _roots(
     else:
         archive = archives.named(what)
     if archive is not None:
-        return [archive.root]
+        archives.claims.add([archive.filename])
+        if archives.find(archive.sha256) is not None:
+            return [archive.root]
     if _is_address(what):
         return [command_table.root_at_address(loaded, archives, what, fetch=fetch)]
     if roots := matching_archives(loaded.home, archives, what):

@@ -14,7 +14,7 @@ from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, print_result
 from dpip.features.guard.feeds import feeds
 from dpip.features.guard.feeds.advisories import NoOsvData
-from dpip.ipc.admin import RELOAD, Admin
+from dpip.ipc.admin import RELOAD, ask_if_running
 from dpip.store.state.roles import Role, role_of
 from dpip.store.state.state import State
 from dpip.store.team_config import with_team_settings
@@ -65,8 +65,7 @@ def _update(args: argparse.Namespace, loaded: settings.Settings, shared: State |
                 continue
             results.append({"feed": shown, "records": state.records, "invalid": state.invalid})
             lines.append(f"{shown}: {counted(state.records, 'record')}, {state.invalid:,} invalid")
-    if (admin := Admin.find(loaded.home)) is not None:
-        admin.post(RELOAD)
+    ask_if_running(loaded.home, lambda admin: admin.post(RELOAD))
     if errors:
         hint = "check osv_feeds; an earlier copy stays in use, and without one nothing is blocked"
         raise NoOsvData("; ".join(errors), hint=hint)

@@ -16,7 +16,7 @@ import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.base.pip.config import PipSettings, settings_on
+from dpip.base.pip.config import settings_on, settings_without_python
 from dpip.base.units import short_list
 from dpip.client.command.upgrades import hint_for_project
 from dpip.client.command.uv_caches import CACHE_DIR_VARIABLE, caches_behind_links, project_cache
@@ -60,7 +60,7 @@ class CheckedRun:
         self._tool = tool
         self._command = tool.argv
         self._caches = caches
-        self._pip_settings = PipSettings()
+        self._pip_settings = settings_without_python(os.environ)
         self._before: PackageInventory | None = None
 
     def prepare(self, admin: Admin) -> None:
@@ -224,9 +224,7 @@ class CheckedRun:
 
     def _error_for(self, blocked: Judgement) -> PackageBlocked:
         name = short_line(blocked.copy.project)
-        message = f"the command has got a blocked release of {name} without the node"
-        if self._before is None:
-            message = f"{name} was blocked while the command was running"
+        message = f"the command has got a blocked release of {name}"
         if not blocked.is_certain:
             message = f"dpip cannot tell whether the command has got a blocked file of {name}"
         clear_command = f"`uv cache clean {name}` or `pip cache purge`"

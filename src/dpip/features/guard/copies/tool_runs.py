@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.client.command.locked_hashes import hashes_in_files
 from dpip.client.command.uv_caches import caches_of_command, remember_caches
+from dpip.client.run.without_node import refuse_unchecked_result
 from dpip.features.guard.copies import environments
 from dpip.ipc.admin import AdminCommand, AdminQuery, RepeatableCommand
 from dpip.store.state.rules_in_force import RulesInForce
@@ -76,21 +77,27 @@ def guarded_run(run: ToolRun) -> Iterator[None]:
         if checked:
             block_error = checked.judge_result(admin, home, sorted(folders), warned, sent)
     except DpipError as error:
-        # The tool has done its work, so a node that does not answer must not fail the command.
-        if checked:
+        if run.has_rules:
+            # The node has applied them to all that it sent, so the command need not fail.
             sys.stderr.write(
                 f"dpip: warning: the result was not checked against your rules: {error.message}\n"
             )
+        else:
+            refuse_unchecked_result(_rules_of_home(run.settings))
         return
     if block_error:
         raise block_error
 
 
-def _warn_unguarded(settings: Settings, urls: Sequence[str]) -> None:
-    """Warn that the cooldown and blocks, if any, miss the indexes that a tool reaches directly."""
+def _rules_of_home(settings: Settings) -> RulesInForce:
     from dpip.features.guard.policy.in_force import rules_in_force  # noqa: PLC0415 - rarely needed
 
-    if RulesInForce.WITHHELD_RELEASES in rules_in_force(settings):
+    return rules_in_force(settings)
+
+
+def _warn_unguarded(settings: Settings, urls: Sequence[str]) -> None:
+    """Warn that the cooldown and blocks, if any, miss the indexes that a tool reaches directly."""
+    if RulesInForce.WITHHELD_RELEASES in _rules_of_home(settings):
         sys.stderr.write(
             f"dpip: warning: cooldown and blocks do not apply to {', '.join(urls)}:"
             " cache_extra_indexes is off\n"

@@ -293,6 +293,7 @@ def _connected(
     quiet: bool,
 ) -> Iterator[_Downloads]:
     """Connect to the node. Raises UsageError if it would not keep one of the indexes."""
+    claim.add([Home(settings.home).repositories.name])
     node = HomeNode(settings, ensure_current(settings))
     upstream, known = index_root(node.upstream_url), node.served_index_urls()
     # For the others that it knows, such as the public index, the node's own index stands in.

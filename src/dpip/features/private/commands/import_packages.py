@@ -13,7 +13,8 @@ from dpip.base.units import counted, format_size
 from dpip.cache.configured import ConfiguredIndex
 from dpip.cli.output import Progress, print_result
 from dpip.cli.text import printable
-from dpip.client.node import changes, on_demand, queries
+from dpip.client.node import changes, on_demand
+from dpip.client.node.link import NodeLink
 from dpip.client.node.servers import warn_of_missed_servers
 from dpip.features.private.answers import IMPORT_PROJECT, PUBLIC_NAMES
 from dpip.features.private.changes import extend_project
@@ -141,7 +142,7 @@ async def _public_names(config: Settings, databases: Databases, names: list[str]
 
 def _ask_node(config: Settings, operation: AdminStream[T], /, **arguments: object) -> T:
     """Return the one report of an operation that may take long. Raises NotRunning."""
-    reports = list(Admin(config.home, queries.running(config.home)).stream(operation, **arguments))
+    reports = NodeLink(config).admin.ask(lambda admin: list(admin.stream(operation, **arguments)))
     if not reports:
         raise NotRunning("the node has stopped", hint="run the import again")
     return reports[0]
