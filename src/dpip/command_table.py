@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from dpip.tools.uv_bytecode import CompileRequest
 
 COMMANDS: dict[str, tuple[str, str]] = {
-    "run": ("cli.commands.run", "Run uv, pdm or another tool through the node"),
+    "run": ("cli.commands.run", "Run uv, pdm or another tool with dpip's cache"),
     "resolve": ("features.resolve.commands", "Resolve requirements and write a lock file"),
     "outdated": (
         "features.watch.commands",

@@ -308,12 +308,14 @@ def _run(name: str, argv: list[str], table: CommandTable) -> int:
 def usage(table: CommandTable) -> str:
     """Return the text of `dpip --help`."""
     summaries = {name: summary for name, (_, summary) in table.COMMANDS.items()}
-    summaries["install"] = "Install packages as pip does, through the node"
+    summaries["install"] = "Install packages as pip does, in less time"
     lines = [
         "usage: dpip COMMAND [OPTIONS]",
         "",
-        "Install Python packages through a node that caches, verifies and shares them.",
-        "The node is a background process on this machine; dpip starts it when needed.",
+        "Install Python packages faster, offline, or from the machines around you.",
+        "dpip works with pip, uv, poetry and pdm, and your lock files stay unchanged.",
+        "",
+        "Downloads are kept by the node, a background process that starts when needed.",
     ]
     for section, names in _HELP.items():
         lines += ["", f"{section}:"]

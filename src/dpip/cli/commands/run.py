@@ -30,7 +30,7 @@ _OPTION = re.compile(f"{NO_NODE}|--verbose|-v+")
 HELP = """\
 usage: dpip run [--no-node] [-vv] [--] COMMAND [ARGS]
 
-Run uv, pdm or another tool through the node
+Run uv, pdm or another tool with dpip's cache
 
 The tool keeps its index, so lock files do not change. Pages and files come from the node.
 
