@@ -12,7 +12,7 @@ A project contributes three things, at different times:
   for `finish`, when all of `--extra` and `--group` are known.
 * Its *requirements* wait with them, because a source replaces the URL in a requirement.
 
-docs/manual/resolving.md#project-files says which files and keys are obeyed.
+docs/reference/project-files.md says which files and keys are obeyed.
 """
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ Two solvers may both be right, so their versions are not compared. What must hol
 - dpip builds and requests nothing that the settings forbid.
 - With the same settings, pip installs exactly the output, from allowed files.
 
-The deliberate differences are listed in docs/manual/resolving.md, "Differences from pip-compile".
+docs/reference/pip-compile.md lists the deliberate differences.
 The trials avoid some of them, and count the cases that the others explain.
 """
 

@@ -115,7 +115,7 @@ def test_refused_options(line: str, message: str, capsys: pytest.CaptureFixture[
 def test_aliases_are_in_the_reference_and_not_in_the_help() -> None:
     parser = Parser()
     add_aliases(parser)
-    reference = (programs.ROOT / "docs/manual/resolving.md").read_text("utf-8")
+    reference = (programs.ROOT / "docs/reference/pip-compile.md").read_text("utf-8")
     aliases = {name for action in parser._actions[1:] for name in action.option_strings}
     assert not aliases - set(re.findall(r"`(-[\w-]+)", reference))
     assert not aliases & set(parser.format_help().split())

@@ -51,7 +51,7 @@ def test_the_table_has_each_option_of_the_real_pip() -> None:
 
 
 def test_the_reference_has_the_same_table() -> None:
-    text = (ROOT / "docs/manual/resolving.md").read_text("utf-8")
+    text = (ROOT / "docs/reference/tool-settings.md").read_text("utf-8")
     rows = re.findall(r"(?m)^\| (obeyed|error|warning|no effect) \| (.*) \|$", text)
     assert {key: effect for effect, row in rows for key in re.findall("`(.*?)`", row)} == EFFECTS
 

@@ -325,7 +325,7 @@ def test_errors_name_file_and_line(checkout: Checkout, tables: str, said: str) -
 
 
 def test_the_reference_names_every_key_of_sources_and_option() -> None:
-    page = (ROOT / "docs" / "manual" / "resolving.md").read_text("utf-8")
+    page = (ROOT / "docs" / "reference" / "project-files.md").read_text("utf-8")
     known = set(sources.UV_SOURCE_KEYS).union(*sources.UV_SOURCE_KEYS.values())
     known |= {f"--{name}" for name in options_of_files().names.values()}
     assert not known - set(re.findall(r"`([\w-]+)`", page))

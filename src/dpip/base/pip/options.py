@@ -59,7 +59,7 @@ EFFECTS: Mapping[str, Effect] = {
     **dict.fromkeys(_WARNING, "warning"),
     **dict.fromkeys(_NO_EFFECT, "no effect"),
 }
-"""What a setting does to the choice of files. docs/manual/resolving.md has the same table."""
+"""What a setting does to the choice of files. docs/reference/tool-settings.md has this table."""
 
 NEGATIONS = {
     "no-compile": "compile",

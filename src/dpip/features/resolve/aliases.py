@@ -1,7 +1,7 @@
 """The options of pip-compile and `uv pip compile` that dpip spells otherwise, or does not need.
 
 People bring their scripts, so these are accepted. The help has one spelling for each thing, and
-docs/manual/resolving.md lists the others (docs/design.md#commands-and-settings). `-n` and `-p`
+docs/reference/pip-compile.md lists the others (docs/design.md#commands-and-settings). `-n` and `-p`
 are not among them, because the two tools mean different things by them.
 """
 
