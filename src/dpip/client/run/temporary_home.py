@@ -8,7 +8,7 @@ next line of the Dockerfile would find a home.
 Root also gets a temporary home in place of another user's home: see `cli/as_root.py`.
 
 Whatever a node stores in such a home is deleted a moment later. So an install starts one only if
-`is_worth_a_node` finds another reason for it. docs/manual/installing.md lists what a node without
+`is_worth_a_node` finds another reason for it. docs/reference/installer.md lists what a node without
 settings does for an install, and who does that in its place.
 """
 
