@@ -92,7 +92,7 @@ def test_the_workflows_name_these_versions() -> None:
 
 
 def test_works_with_names_the_versions_that_are_installed() -> None:
-    rows = re.findall(r"\| (\w+) \| real, ([^|]+) \|", text_of("docs/manual/tools.md"))
+    rows = re.findall(r"\| (\w+) \| real, ([^|]+) \|", text_of("docs/reference/tools.md"))
     # What comes from conda-forge has its version in its script.
     locks = " ".join(map(text_of, (*ROOT.glob("locks/peers/*.txt"), *ROOT.glob(".ci/peers/*"))))
     locks += text_of(".ci/peers/keycloak").replace("version=", " Keycloak==")
