@@ -49,7 +49,7 @@ def test_the_reference_has_the_version_of_each_database(home: Path) -> None:
     with node(home, "--offline") as running:
         until(lambda: fetch(running.url, "warm") == WHOLE.content)
     assert dpip("index", "publish", DPIP_HOME=str(home)).returncode == 0
-    page = (ROOT / "docs/manual/storage.md").read_text("utf-8")
+    page = (ROOT / "docs/reference/storage.md").read_text("utf-8")
     rows = re.findall(r"(?m)^\| [^|]+ \| `(\S+\.(?:db|sqlite3?))`[^|]* \| (\d+) \|$", page)
     listed = {path: int(number) for pattern, number in rows for path in home.glob(pattern)}
     databases = [home / "state.db", home / "cache.db", *home.rglob("*.sqlite")]
