@@ -7,8 +7,9 @@ import shlex
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from dpip.base.errors import UsageError
 from dpip.base.files.upwards import upwards
-from dpip.base.http.credentials import Login, from_keyring
+from dpip.base.http.credentials import Credentials, Login, from_keyring
 from dpip.base.http.urls import (
     Origin,
     index_root,
@@ -79,21 +80,26 @@ def credentials_of(index: NamedIndex, environ: Mapping[str, str]) -> tuple[str, 
     if stored is None or _host(index.url) not in _own_hosts(index.name, environ):
         return None
     user, password = stored
-    # Where it can, poetry keeps only the user name in its file.
-    return stored if password else from_keyring([f"poetry-repository-{index.name}"], user)
+    # Where it can, a tool keeps only the user name in its file.
+    return stored if password else from_keyring([tool.keyring_prefix + index.name], user)
 
 
-def unused_login(index: NamedIndex, environ: Mapping[str, str]) -> str | None:
-    """Return a sentence about a stored login that `credentials_of` does not give to an index."""
+def _unused_login(index: NamedIndex, environ: Mapping[str, str]) -> str | None:
+    """Return a sentence about a stored login that `credentials_of` does not give to an index.
+
+    A command has to stop then: an index may send a caller without a login on to PyPI.
+    """
     tool = BY_NAME.get(index.tool)
     if not (tool and index_root(index.url) and tool.stored_login(index.name, environ)):
         return None
     if any(tool.login(index.name, environ)) or _host(index.url) in _own_hosts(index.name, environ):
         return None
+    if index.login or Credentials([index.url]).find(index.url):
+        return None
     name, url = shlex.quote(index.name), shlex.quote(without_credentials(index.url))
     return (
         f"{index.tool}'s login for {name} is not used, because any project could give that name to"
-        f" its own host; if this is yours, run `poetry config repositories.{name} {url}`"
+        f" its own host; if this is yours, {tool.login_advice.format(name=name, url=url)}"
     )
 
 
@@ -132,6 +138,13 @@ def credentials_in(indexes: Iterable[NamedIndex]) -> dict[str, Login]:
         if root and (login := _login(index, split_credentials(index.url)[1] or index.login)):
             found[root] = login
     return found
+
+
+def check_logins(indexes: Iterable[NamedIndex], environ: Mapping[str, str]) -> None:
+    """Raise UsageError if an index would be asked without the login that its tool has stored."""
+    for index in indexes:
+        if reason := _unused_login(index, environ):
+            raise UsageError(reason)
 
 
 def note_index(index: NamedIndex, inputs: ProjectInputs, environ: Mapping[str, str]) -> NamedIndex:

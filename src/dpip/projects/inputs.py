@@ -64,6 +64,8 @@ class ProjectInputs(Inputs):
     """Limits on the versions in build environments."""
     config_settings: list[str] = []
     """`KEY=VALUE`, for build backends."""
+    forbids_builds: bool = False
+    """Whether uv's settings outside of the projects allow no build at all."""
     no_build_isolation: bool = False
     """Whether builds use the installed packages."""
 

@@ -17,6 +17,7 @@ class KeyEffect(StrEnum):
     OPTION = "stops, unless the command has the option of that name"
     SWITCH = "obeyed in the working directory's settings; in another project's, like the row above"
     SPLITS = "stops a resolution for all platforms, unless it has uv's default"
+    FOR_PROXY = "stops a command that has `--proxy`"
     STOPS = "stops"
 
 
@@ -46,8 +47,9 @@ UV_KEYS = _effects(
         KeyEffect.STOPS: "dependency-metadata no-extra proxy-index torch-backend",
         KeyEffect.WARNS: """
             config-settings-package extra-build-dependencies extra-build-variables
-            no-build-isolation no-build-isolation-package no-proxy
+            no-build-isolation no-build-isolation-package
         """,
+        KeyEffect.FOR_PROXY: "no-proxy",
         KeyEffect.HARMLESS: """
             add-bounds allow-empty-requirements annotation-style attestations audit
             break-system-packages build-backend cache-dir cache-keys check-url compile-bytecode
@@ -113,6 +115,13 @@ POETRY_DEPENDENCY_KEYS = _effects(
 
 RELEASE_AGE = "min-release-age"
 """A setting of poetry that guides resolving, also that of build requirements."""
+EXTRA_BUILD_REQUIRES = "extra-build-dependencies"
+WITHOUT_FURTHER_FILES = frozenset(
+    key
+    for key, effect in (UV_KEYS | INDEX_KEYS["pdm"]).items()
+    if effect in {KeyEffect.WARNS, KeyEffect.FOR_PROXY} and key != EXTRA_BUILD_REQUIRES
+)
+"""The keys about builds and connections with which a tool asks for no further files."""
 GUIDING = frozenset(
     {"resolution", "prerelease", "prerelease-package", "fork-strategy", "torch-backend"}
     | {"constraint", "constraint-dependencies", "override", "override-dependencies", "overrides"}

@@ -20,7 +20,9 @@ from dpip.projects.reader import dependencies_of
 from dpip.projects.setuptools_files import DynamicProject
 from dpip.projects.uv import metadata_of, script_of
 from dpip.projects.workspace import ProjectFolder
+from dpip.resolver.dates import cutoff
 from dpip.resolver.inputs import dependency_group, group_names, parse_dependency
+from dpip.resolver.search.request import NEVER
 from dpip.simple.names import normalize
 from dpip.tools.files import array, read_toml, rows, table
 from dpip.tools.uv import UV
@@ -38,6 +40,7 @@ if TYPE_CHECKING:
     from dpip.resolver.markers.environment import Target
     from dpip.resolver.search.facts import Requirement
 
+_DAY = 86_400
 _FOLDERS = {"editable", "virtual", "directory"}
 _SYSTEMS_OF_PDM = {"linux": "linux", "darwin": "macos", "win32": "windows"}
 _OPTIONS_OF_UV = {
@@ -61,6 +64,8 @@ def why_outdated(project: UserProject, lock: Lock, target: Target) -> Iterator[s
             yield from _not_locked(wanted, _local_names(path), lock, settings, target)
     if tool is UV:
         yield from _other_options_of_uv(path)
+        if _has_earlier_cutoff(path, settings.exclude_newer):
+            yield "exclude-newer leaves out more releases than when it was locked"
     if has_project_changed(path):
         yield f"{tool.project_file} has changed since it was locked"
 
@@ -76,6 +81,16 @@ def _other_options_of_uv(path: Path) -> Iterator[str]:
         now, locked = (str(value or default).removesuffix("-or-explicit") for value in values)
         if now != locked:
             yield f"{name} is {now}, but was {locked} when it was locked"
+
+
+def _has_earlier_cutoff(path: Path, exclude_newer: float | None) -> bool:
+    """Return whether a lock file of uv was written without this limit, or with a later one."""
+    if exclude_newer is None or exclude_newer == NEVER:
+        return False
+    recorded = table(read_toml(path), "options")
+    locked = recorded.get("exclude-newer-span") or recorded.get("exclude-newer")
+    # A date means the end of that day in the time zone of whoever locks.
+    return not locked or exclude_newer < cutoff(locked) - _DAY
 
 
 def why_not_for(path: Path, target: Target) -> tuple[str, str] | None:

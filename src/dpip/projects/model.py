@@ -202,10 +202,16 @@ class ProjectTool:
     """The subcommand that installs a project, and its options for all extras and groups."""
     upgrade_command = ""
     """The command that locks and installs another release of the package whose name follows it."""
+    keyring_prefix = ""
+    """What stands before the name of an index in the keyring's entry for its password."""
+    login_advice = "add the login for {url} to ~/.netrc"
+    """How to give a stored login to the index with a `{name}` and a `{url}`."""
     package_switch = ""
     """The key in its table of pyproject.toml that says whether the project is built."""
     keys_that_fetch_more: tuple[tuple[str, ...], ...] = ()
     """Keys in that table with which an install needs more than the lock file has."""
+    obeyed_outside: tuple[str, ...] = ()
+    """The keys that `add_limits` obeys in the user's own settings and in variables."""
     keys_with_groups: tuple[str, ...] = ()
     """Keys in that table with groups of dependencies that dpip reads only from a lock file."""
 
@@ -266,6 +272,8 @@ class ProjectTool:
         tool = self.tool
 
         def counts(key: str) -> bool:
+            if key.replace("_", "-") in self.obeyed_outside:
+                return False
             return is_deciding(key) and not (is_lock(path.name) and only_guides_resolving(key))
 
         for name, value in sorted(environ.items()):

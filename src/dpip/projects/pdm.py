@@ -50,6 +50,7 @@ class _Pdm(ProjectTool):
     index_tables: Mapping[str, tuple[str, ...]] = {PROJECT_FILE: ("tool", "pdm", "source")}
     own_files = ("pdm.toml", ".pdm.toml")
     install_command = ("install", "--group=:all")
+    keyring_prefix = "pdm-pypi-"
     upgrade_command = "pdm update"
     package_switch = "distribution"
     keys_that_fetch_more = (("options",), ("scripts", "pre_install"), ("scripts", "post_install"))
@@ -115,9 +116,15 @@ class _Pdm(ProjectTool):
         return self.configured(root_of(command), command.environ) if command.may_start(PDM) else ()
 
     def login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str]:
+        # The variables may have only the password, and the files the user name.
+        has_variable = name == "pypi" and environ.get("PDM_PYPI_PASSWORD")
+        return (self.stored_login(name, environ) if has_variable else None) or ("", "")
+
+    def stored_login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str] | None:
         # At the root of the file system there is no project, and so these are the user's files.
         files = self.settings(Path(Path.cwd().anchor, PROJECT_FILE), environ)
-        return _login(_stored_sources(files, environ).get(name, {}))
+        login = _login(_stored_sources(files, environ).get(name, {}))
+        return login if any(login) else None
 
     def settings(self, path: Path, environ: Mapping[str, str]) -> dict[Path, Table]:
         return {each: read_toml(each) for each in configuration_files(path.parent, environ)}

@@ -48,6 +48,8 @@ class _Poetry(ProjectTool):
     index_tables: Mapping[str, tuple[str, ...]] = {PROJECT_FILE: ("tool", "poetry", "source")}
     own_files = ("poetry.toml",)
     install_command = ("install", "--all-extras", "--all-groups")
+    keyring_prefix = "poetry-repository-"
+    login_advice = "run `poetry config repositories.{name} {url}`"
     upgrade_command = "poetry update"
     package_switch = "package-mode"
     keys_that_fetch_more = (("requires-plugins",), ("build-constraints",))

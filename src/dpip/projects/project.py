@@ -12,7 +12,7 @@ from dpip.base.errors import UsageError
 from dpip.base.packages.requires_python import RequiresPython
 from dpip.projects.files import ProjectFiles
 from dpip.projects.inputs import IgnoredSetting, ProjectInputs
-from dpip.projects.keys import RELEASE_AGE
+from dpip.projects.keys import EXTRA_BUILD_REQUIRES, RELEASE_AGE, WITHOUT_FURTHER_FILES
 from dpip.projects.lookup import PROJECT_TOOLS, WITH_PYPROJECT, check_tool_is_certain, project_tool
 from dpip.projects.model import only_guides_resolving
 from dpip.projects.pip import PIP_PROJECTS, indexes_of_pip
@@ -61,7 +61,7 @@ class NotUnderstood(NamedTuple):
     deciding: list[str]
     """The tool may choose other files because of these."""
     others: list[str]
-    """Unknown keys, and those for builds or connections."""
+    """Unknown keys, and others with which the tool may ask for further files."""
     for_builds: list[str]
     """Beside a lock file: those that matter only if the tool has to build a dependency."""
 
@@ -230,15 +230,20 @@ class UserProject:
         findings, for_builds = self.settings.findings, []
         if is_lock(self.path.name):
             # Whether the lock file is current is another question, which `locks.py` answers.
-            for_builds = [finding.text for finding in findings if finding.key == RELEASE_AGE]
+            build_keys = {RELEASE_AGE, EXTRA_BUILD_REQUIRES}
+            for_builds = [finding.text for finding in findings if finding.key in build_keys]
             findings = [
                 finding
                 for finding in findings
-                if finding.key != RELEASE_AGE and not only_guides_resolving(finding.key or "")
+                if finding.key not in build_keys and not only_guides_resolving(finding.key or "")
             ]
         deciding = [finding.text for finding in findings if finding.severity == "stop"]
         deciding += (f"{place} is not taken into account" for place in outside)
-        others = [finding.text for finding in findings if finding.severity == "warning"]
+        others = [
+            finding.text
+            for finding in findings
+            if finding.severity == "warning" and finding.key not in WITHOUT_FURTHER_FILES
+        ]
         return NotUnderstood(deciding, [*self.settings.warnings, *others], for_builds)
 
     @cached_property

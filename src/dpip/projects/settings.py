@@ -36,7 +36,7 @@ from dpip.resolver.formats.toml_document import TomlDocument, dotted
 from dpip.resolver.locations import relative_path
 from dpip.resolver.names import normalize
 from dpip.resolver.search.index_rule import INDEX_STRATEGIES
-from dpip.resolver.search.request import ALL, NEVER, RESOLUTIONS
+from dpip.resolver.search.request import ALL, RESOLUTIONS
 from dpip.tools.uv_merge import OF_PROJECTS, UvSetting, UvSettings
 from dpip.tools.uv_settings import settings_file_in, settings_of_uv
 
@@ -52,6 +52,7 @@ _LISTS = frozenset(
     {"extra-index-url", "no-binary", "only-binary"}
     | {"no-binary-package", "no-build-package", "no-sources-package"}
 )
+_SINGLE_VARIABLES = ("UV_EXCLUDE_NEWER", "UV_INDEX_STRATEGY", "UV_PRERELEASE", "UV_RESOLUTION")
 _PDM_RESOLUTION = ("tool", "pdm", "resolution")
 _DEFAULTS = {"fork-strategy": "requires-python"}
 _OF_LOCKS = frozenset({"environments", "required-environments", "minimum-libc-version"})
@@ -108,7 +109,9 @@ def apply_settings(
         of_uv = _File(path, root.files.document(path), inputs, ())
     files, variables = {of_uv.path: of_uv}, {}
     if outer is not None:
-        variables = {} if outer.applied else dict(outer.environ)
+        # Lists are added once, but a single value has to win over that of each project.
+        names = _SINGLE_VARIABLES if outer.applied else outer.environ
+        variables = {name: outer.environ[name] for name in names if name in outer.environ}
         # At the root of the file system, uv finds only the files of the user and the system.
         of_user = settings_of_uv((), Path(root.folder.anchor), outer.environ).files
         for path in outer.take_files(root, of_uv.path):
@@ -220,6 +223,12 @@ class _Places(msgspec.Struct):
             [name if name == ALL else normalize(name) for name in self.merged.packages(key)]
             for key in ("no-binary", "no-build", "no-sources")
         )
+        if ALL in no_build and not no_binary:
+            self.inputs.forbids_builds |= any(
+                self.file_of(setting).is_outer
+                for setting in self.merged.in_force
+                if setting.key in {"no-build", "only-binary"} and setting.value
+            )
         apply_names(",".join(no_sources), self.inputs.no_sources, [])
         # For uv, a name always comes before all packages. For pip, the later option wins.
         options = [("--only-binary", no_build), ("--no-binary", no_binary)]
@@ -329,10 +338,10 @@ class _UvKeys(_File, kw_only=True):
             case "resolution":
                 inputs.resolution = self.choice(keys, RESOLUTIONS)
             case "exclude-newer":
-                inputs.exclude_newer = _cutoff(value)
+                inputs.exclude_newer = dates.cutoff(value)
             case "exclude-newer-package":
                 for name, date in document.get(dict, *keys).items():
-                    inputs.exclude_newer_packages.setdefault(normalize(name), _cutoff(date))
+                    inputs.exclude_newer_packages.setdefault(normalize(name), dates.cutoff(date))
             case "config-settings":
                 for name, given in document.get(dict, *keys).items():
                     values = given if isinstance(given, list) else [given]
@@ -343,7 +352,8 @@ class _UvKeys(_File, kw_only=True):
             case key if value not in (_DEFAULTS.get(str(key)), False, [], {}):
                 effect = UV_KEYS.get(str(key), KeyEffect.WARNS)
                 if effect not in {KeyEffect.OBEYED, KeyEffect.HARMLESS}:
-                    self.report(keys, severity="warning" if effect is KeyEffect.WARNS else "stop")
+                    is_mild = effect in {KeyEffect.WARNS, KeyEffect.FOR_PROXY}
+                    self.report(keys, severity="warning" if is_mild else "stop")
 
     def trust_hosts(self, keys: Keys) -> None:
         hosts = self.strings(keys)
@@ -388,11 +398,6 @@ class _UvKeys(_File, kw_only=True):
         elif name != ALL and self.merged.value("prerelease") in ("allow", "disallow"):
             # pip's options cannot except a package from their rule without giving it the other one.
             self.report(keys)
-
-
-def _cutoff(value: object) -> float:
-    """Return the time that a value of `exclude-newer` stands for. Raises UsageError."""
-    return NEVER if value in (False, "false") else dates.date(str(value))
 
 
 def _read_index_rows(file: _File, environ: Mapping[str, str], *, has_uv_settings: bool) -> None:

@@ -51,6 +51,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
 
     from dpip.base.http.invitation import Invitation
+    from dpip.projects.inputs import ProjectInputs
     from dpip.resolver.inputs import IndexStrategy
     from dpip.tools import CommandLine
 
@@ -72,6 +73,7 @@ class _Uv(ProjectTool):
     install_command = ("sync", "--all-packages", "--all-extras", "--all-groups")
     upgrade_command = "uv sync --upgrade-package"
     package_switch = "package"
+    obeyed_outside = ("exclude-newer",)
 
     def has_indexes_in(self, folder: Path, pyproject: Table) -> bool:
         root = workspace_root(folder) or folder
@@ -116,6 +118,14 @@ class _Uv(ProjectTool):
         read = (workspace_root(folder) or folder) if path.name == PROJECT_FILE else None
         files = settings_of_uv((), folder, environ).files
         return {each: settings for each, settings in files.items() if each.parent != read}
+
+    def add_limits(self, folder: Path, environ: Mapping[str, str], inputs: ProjectInputs) -> None:
+        """Add `exclude-newer` from a variable, or from the user's files if the project has none."""
+        from dpip.resolver.dates import cutoff  # noqa: PLC0415 - slow, and only for resolving
+
+        value = settings_of_uv((), folder.absolute(), environ).value("exclude-newer")
+        if value is not None and (inputs.exclude_newer is None or environ.get("UV_EXCLUDE_NEWER")):
+            inputs.exclude_newer = cutoff(value)
 
     def ignored_settings(self, path: Path, environ: Mapping[str, str]) -> Iterator[tuple[str, Any]]:
         yield from super().ignored_settings(path, environ)
@@ -179,6 +189,15 @@ def check_no_skipped_index(folder: Path, environ: Mapping[str, str]) -> None:
                 " all can write",
                 hint=f"if you trust that file, copy it to {folder}; else have it removed",
             )
+
+
+def check_no_foreign_proxy(folder: Path, environ: Mapping[str, str]) -> None:
+    """Raise UsageError if uv would ask a mirror in the place of an index."""
+    for place, _ in foreign_proxies(settings_of_uv((), folder, environ)):
+        raise UsageError(
+            f"{place} is not obeyed: dpip would ask the index, and not its mirror;"
+            " name the mirror as an index"
+        )
 
 
 def has_foreign_proxy(value: Any) -> bool:

@@ -29,6 +29,11 @@ def date(text: str) -> float:
         return moment  # The first and the last year are beyond the system's time zones.
 
 
+def cutoff(value: object) -> float:
+    """Return the time that a value of uv's `exclude-newer` stands for. Raises UsageError."""
+    return NEVER if value in (False, "false") else date(str(value))
+
+
 def pip_date(text: str) -> float:
     """Read a time as pip does: a date means its first moment, in this machine's time zone.
 

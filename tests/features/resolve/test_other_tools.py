@@ -12,6 +12,7 @@ from tests.features.resolve.resolving import Resolve
 from tests.lib import programs
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.machine import Machine
+from tests.lib.scripted_index import Reply, ScriptedIndex
 from tests.lib.wheels import wheel
 
 pytestmark = pytest.mark.process
@@ -74,6 +75,31 @@ def test_the_login_of_uv_is_only_for_its_place(
     assert resolve("pyproject.toml").pins == {"lamp": "1.0"}
 
 
+def test_the_login_of_uv_goes_with_the_first_request(resolve, monkeypatch, tmp_path):
+    resolve.index.add("lamp", wheel("lamp", "9.0"))
+    monkeypatch.setenv("UV_CREDENTIALS_DIR", str(tmp_path / "logins"))
+    with ScriptedIndex() as hiding:
+        hiding.add("lamp", wheel("lamp", "1.0"))
+        hiding.require("ann", "hunter2", otherwise=Reply(404))
+        login = [programs.require("uv"), "auth", "login", hiding.url, "-u", "ann"]
+        subprocess.run([*login, "--password", "hunter2"], check=True)
+        Path("pyproject.toml").write_text(f'{PROJECT}[[tool.uv.index]]\nurl = "{hiding.url}"')
+        assert resolve("pyproject.toml").pins == {"lamp": "1.0"}
+
+
+def test_the_login_of_pdm_needs_a_host_that_the_user_has_named(resolve, company, monkeypatch):
+    url, company.switches.credentials = company.url, ("ann", "hunter2")
+    Path("own.toml").write_text('[pypi.acme]\nusername = "ann"\npassword = "hunter2"')
+    monkeypatch.setenv("PDM_CONFIG_FILE", str(Path("own.toml").absolute()))
+    source = f'[[tool.pdm.source]]\nname = "acme"\nurl = "{url}"\ninclude_packages = ["*"]'
+    Path("pyproject.toml").write_text(PROJECT + source)
+    assert "to ~/.netrc" in resolve("pyproject.toml", code=2).err
+    assert not company.requests
+    Path("netrc").write_text("machine 127.0.0.1 login ann password hunter2")
+    monkeypatch.setenv("NETRC", str(Path("netrc").absolute()))
+    assert resolve("pyproject.toml").pins == {"lamp": "1.0"}
+
+
 def test_the_login_of_poetry_needs_a_host_that_the_user_has_named(
     resolve: Resolve, company: FixtureIndex, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
@@ -85,7 +111,8 @@ def test_the_login_of_poetry_needs_a_host_that_the_user_has_named(
     Path("pyproject.toml").write_text(PROJECT + source)
     for own in ("", f'[repositories.acme]\nurl = "{resolve.index.url}"'):
         (folder / "config.toml").write_text(own)
-        assert f"poetry config repositories.acme {url}" in resolve("pyproject.toml", code=1).err
+        assert f"poetry config repositories.acme {url}" in resolve("pyproject.toml", code=2).err
+    assert not company.requests, "an index may send a caller without a login on to PyPI"
     (folder / "config.toml").write_text(f'[repositories.acme]\nurl = "{company.origin}/upload"')
     assert resolve("pyproject.toml").pins == {"lamp": "1.0"}
 

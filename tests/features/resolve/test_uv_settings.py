@@ -166,7 +166,28 @@ def test_a_user_who_forbids_builds_for_uv_gets_none(
     resolve.add_to_folder("vendor", archive)
     monkeypatch.setenv("UV_NO_BUILD", "1")
     assert "no-build forbids that" in resolve(f"./vendor/{archive.filename}", code=1).err
+    for line in ("--only-binary :all:", "--no-binary other"):
+        write("r.in", f"{line}\n./vendor/{archive.filename}")
+        assert "no-build forbids that" in resolve("r.in", code=1).err
     assert not log.exists()
+
+
+def test_the_way_out_names_the_index_that_it_would_lose(resolve, company):
+    write(USER_FILE, f'torch-backend = "cpu"\n[[index]]\nurl = "{company.url}"')
+    assert f"also ignores uv's index {company.url}" in resolve("r.in", code=2).err
+
+
+def test_the_exceptions_from_a_proxy_matter_only_with_one(resolve):
+    write("uv.toml", 'no-proxy = ["index.example"]')
+    assert resolve("r.in").err == ""
+    assert "no-proxy is ignored" in resolve("r.in --proxy http://127.0.0.1:9", code=2).err
+
+
+def test_a_variable_wins_over_each_project(resolve, monkeypatch):
+    write("a/pyproject.toml", PROJECT)
+    write("b/pyproject.toml", f"{PROJECT.replace('app', 'other')}[tool.uv]\n{LOWEST}")
+    monkeypatch.setenv("UV_RESOLUTION", "highest")
+    assert resolve("a/pyproject.toml b/pyproject.toml").pins == {"lamp": "9.0"}
 
 
 def test_a_found_file_turns_off_no_check_of_certificates(resolve: Resolve) -> None:

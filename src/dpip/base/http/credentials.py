@@ -65,6 +65,12 @@ class Login(NamedTuple):
         return url if self.authenticate == "auto" else f"{url}{_POLICY}{self.authenticate}"
 
 
+def split_policy(written: str) -> tuple[str, str]:
+    """Return a result of `Login.url_of` as a plain URL, and the index's `authenticate`."""
+    url, _, policy = written.partition(_POLICY)
+    return url, policy or "auto"
+
+
 class Credentials:
     """Finds the Authorization value for a URL. Thread-safe.
 
@@ -87,15 +93,15 @@ class Credentials:
         self._policies: dict[str | None, str] = {}
         """`Login.authenticate`, by the root of each index for which it is set."""
         for written in index_urls:
-            url, _, policy = written.partition(_POLICY)
+            url, policy = split_policy(written)
             bare, own = split_credentials(url)
-            if policy:
+            if policy != "auto":
                 self._policies[index_root(bare)] = policy
             self._indexes[bare] = self._indexes.get(bare) or own
             self.find(url)
 
     def find(self, url: str) -> str | None:
-        """Return the Authorization value of a URL: its own, that of its host, or netrc's."""
+        """Return the Authorization value of a URL: its own, a stored one, or its host's."""
         bare, own = split_credentials(url)
         if self._policy_for(bare) == "never":
             return None
@@ -104,7 +110,7 @@ class Credentials:
             self._by_host.setdefault((scheme, host.lower()), own)
         own = own or self._of_index(bare)
         if own is None or not own[1]:
-            own = self._of_host(bare) or own
+            own = self._stored_by_uv(bare, own[0] if own else None) or self._of_host(bare) or own
         return basic(*own) if own else None
 
     def for_first_request(self, url: str) -> str | None:
@@ -112,8 +118,8 @@ class Credentials:
         bare = without_credentials(url)
         if self._policy_for(bare) != "always":
             return self.find(url)
-        has_password = self._of_index(bare) or (self._of_host(bare) or ("", ""))[1]
-        if authorization := self.find(url) if has_password else self.ask_keyring(url):
+        known = self._of_index(bare) or self._stored_by_uv(bare, None) or self._of_host(bare)
+        if authorization := self.find(url) if known and known[1] else self.ask_keyring(url):
             return authorization
         raise UsageError(
             f'{self._index_of(bare)} has authenticate = "always", but dpip has found no login',
@@ -121,24 +127,22 @@ class Credentials:
         )
 
     def ask_keyring(self, url: str) -> str | None:
-        """Ask uv's store and the keyring for a login, and return the Authorization value."""
+        """Ask the keyring for a login, and return the Authorization value."""
         bare, own = split_credentials(url)
         scheme, host = urlsplit(bare)[:2]
         index = self._index_of(bare)
         # Feeds on one host may have a token each, as with Azure.
         subject = index if index in self._indexes else host
         with self._asking:
-            if self._use_keyring and self._policy_for(bare) != "never":
-                own = own or self._indexes.get(index)
-                entry = _stored_by_uv(bare, own[0] if own else None)
-                if entry is None and subject not in self._asked:
-                    self._asked.add(subject)
-                    user = (own or self._by_host.get((scheme, host.lower())) or ("",))[0]
-                    entry = from_keyring((index, host), user or None)
-                if entry:
+            is_new = subject not in self._asked
+            if is_new and self._use_keyring and self._policy_for(bare) != "never":
+                self._asked.add(subject)
+                named = own or self._indexes.get(index) or self._by_host.get((scheme, host.lower()))
+                entry = from_keyring((index, host), (named and named[0]) or None)
+                if entry and index in self._indexes:
+                    self._indexes[index] = entry  # What its URL has was refused.
+                elif entry:
                     self._by_host[scheme, host.lower()] = entry
-                    if index in self._indexes:
-                        self._indexes[index] = entry  # What its URL has was refused.
         return self.find(bare)
 
     def _policy_for(self, url: str) -> str | None:
@@ -151,12 +155,28 @@ class Credentials:
         known = next(filter(None, candidates), None)
         if known is not None and known[1]:
             return known
-        named = self._netrc.authenticators(urlsplit(url).hostname or "") if self._netrc else None
-        if named is None:
+        if (named := self._in_netrc(url)) is None:
             return known
         # An entry without a password has a token as its login. A user in the URL comes before that.
         user, _, password = named
         return (user, password) if password or (user and known is None) else known
+
+    def _in_netrc(self, url: str) -> tuple[str, str, str] | None:
+        return self._netrc.authenticators(urlsplit(url).hostname or "") if self._netrc else None
+
+    def _stored_by_uv(self, url: str, user: str | None) -> UserAndPassword | None:
+        """Return the login of `uv auth login` for a URL. As for uv, netrc comes before it.
+
+        It goes with the first request, because some indexes answer 404 in place of 401.
+        """
+        for root, login in self._logins_of_uv:
+            if (index_root(url) or "").startswith(root) and user in {None, login[0]}:
+                return None if self._in_netrc(url) else login
+        return None
+
+    @cached_property
+    def _logins_of_uv(self) -> list[tuple[str, UserAndPassword]]:
+        return _read_logins_of_uv() if self._use_keyring else []
 
     def _of_index(self, url: str) -> UserAndPassword | None:
         own = self._indexes.get(self._index_of(url))
@@ -267,18 +287,17 @@ def basic(user: str, password: str) -> str:
     return "Basic " + b64encode(f"{user}:{password}".encode()).decode()
 
 
-def _stored_by_uv(url: str, user: str | None) -> UserAndPassword | None:
-    """Return the login of `uv auth login` for a URL. The user has tied each to one place."""
+def _read_logins_of_uv() -> list[tuple[str, UserAndPassword]]:
+    """Return the logins of `uv auth login`, each with the URL that it is for, the longest first."""
     folder = Path(os.environ.get("UV_CREDENTIALS_DIR") or uv_data(os.environ) / "credentials")
-    logins = {}
+    logins = []
     # uv itself reports a damaged file.
     with suppress(OSError, ValueError, LookupError, TypeError, AttributeError):
         for row in toml.parse((folder / "credentials.toml").read_text("utf-8"))["credential"]:
-            root, name = index_root(row["service"]), row.get("username", "")
-            is_below = root and (index_root(url) or "").startswith(root)
-            if is_below and "password" in row and user in {None, name}:
-                logins[len(root or "")] = str(name), str(row["password"])
-    return logins[max(logins)] if logins else None
+            root, user = index_root(row["service"]), str(row.get("username", ""))
+            if root and "password" in row:
+                logins.append((root, (user, str(row["password"]))))
+    return sorted(logins, key=lambda pair: len(pair[0]), reverse=True)
 
 
 def from_keyring(services: Sequence[str], user: str | None) -> UserAndPassword | None:

@@ -9,14 +9,19 @@ from __future__ import annotations
 
 import os
 import shlex
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import UsageError
+from dpip.base.http.urls import index_root
 from dpip.base.secrets.url_secrets import hide_secrets
 from dpip.cli.text import printable
 from dpip.features.resolve import uv_defaults
+from dpip.features.resolve.indexes import stands_for_default
 from dpip.projects.inputs import IgnoredSetting
 from dpip.projects.keys import UV_KEYS, KeyEffect
+from dpip.projects.model import index_roots
+from dpip.projects.uv import asked_indexes, settings_of_uv_pip
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping
@@ -61,12 +66,22 @@ def check(
         findings += _of_pip(given, args, irrelevant)
         if stops := dict.fromkeys(x.text for x in findings if x.severity == "stop"):
             listed = printable("; ".join(stops))
+            hint = f"to go on without them, add {way_out}"
+            if lost := _outer_indexes(given):
+                hint += f"; that also ignores uv's index {', '.join(lost)}, so name it as an option"
             raise UsageError(
-                f"dpip does not obey settings that would change the result: {listed}",
-                hint=f"to go on without them, add {way_out}",
+                f"dpip does not obey settings that would change the result: {listed}", hint=hint
             )
     for text in dict.fromkeys(finding.text for finding in findings):
         given.options.warn(printable(text))
+
+
+def _outer_indexes(given: CommandInputs) -> list[str]:
+    """Return the indexes that only uv's settings outside of the inputs name."""
+    own = map(index_root, (given.own_inputs.index_url or "", *given.own_inputs.extra_index_urls))
+    of_uv = asked_indexes(settings_of_uv_pip(Path.cwd(), os.environ))
+    roots = set(index_roots(index.url for index in of_uv)).difference(own)
+    return sorted(root for root in roots if not stands_for_default(root))
 
 
 def _with_advice(
@@ -79,6 +94,8 @@ def _with_advice(
         return None
     if key == "no-build-isolation" and options.no_build_isolation:
         return None
+    if effect is KeyEffect.FOR_PROXY:
+        return finding._replace(severity="stop") if options.proxy else None
     if key == "allow-insecure-host" and options.trusted_host:
         return None
     named_indexes = (options.index_url or "", *options.extra_index_url)

@@ -153,7 +153,7 @@ def read_inputs(
     for line in dict.fromkeys(inputs.warnings):
         options.warn(line)
     config = index_config(options, inputs, with_uv, default, of_tool)
-    if ALL in with_uv.only_binary and ALL not in own_inputs.only_binary and not with_uv.no_binary:
+    if with_uv.forbids_builds:
         # A user who has set UV_NO_BUILD expects that no code runs, also none from a URL or a path.
         reason = "uv's setting no-build forbids that"
         config = msgspec.structs.replace(config, may_build=False, why_no_builds=reason)

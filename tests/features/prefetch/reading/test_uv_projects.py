@@ -193,3 +193,65 @@ def test_a_wrong_type_is_an_error_or_is_ignored(name: str, valid: dict[str, Any]
             reader = ProjectReader(ProjectFiles(), Path.cwd(), os.environ)
             reader.add_project("pyproject.toml")
             reader.finish()
+
+
+def lock_with(options: str) -> None:
+    Path("pyproject.toml").write_text('[project]\nname = "app"\nversion = "1"\n')
+    package = '[[package]]\nname = "app"\nversion = "1"\nsource = { virtual = "." }\n'
+    Path("uv.lock").write_text(f"version = 1\n[options]\n{options}\n{package}")
+
+
+@pytest.mark.parametrize("in_variable", [False, True])
+@pytest.mark.parametrize(
+    ("value", "recorded", "is_doubt"),
+    [
+        ("7 days", 'exclude-newer = "0001-01-01T00:00:00Z"\nexclude-newer-span = "P7D"', False),
+        ("2026-06-01", 'exclude-newer = "2026-01-02T00:00:00Z"', False),
+        ("2025-06-01", 'exclude-newer = "2026-01-02T00:00:00Z"', True),
+        ("7 days", "", True),
+    ],
+)
+def test_the_users_cutoff_is_a_doubt_only_if_the_lock_lacks_it(
+    monkeypatch, in_variable, value, recorded, is_doubt
+):
+    lock_with(recorded)
+    if in_variable:
+        monkeypatch.setenv("UV_EXCLUDE_NEWER", value)
+    else:
+        Path("uv/uv.toml").write_text(f"exclude-newer = '{value}'")
+    needs = read("uv.lock")
+    assert bool(needs.concerns) == is_doubt
+    assert needs.limits.exclude_newer is not None
+
+
+@pytest.mark.parametrize(
+    "setting",
+    [
+        "no-proxy = ['a']",
+        "no-build-isolation-package = ['a']",
+        "extra-build-dependencies.a = ['b']",
+    ],
+)
+def test_a_setting_for_builds_is_no_doubt_if_nothing_is_built(setting):
+    lock_with("")
+    Path("uv.toml").write_text(setting)
+    assert not read("uv.lock").concerns
+
+
+def test_no_index_is_asked_in_the_place_of_its_mirror():
+    lock_with("")
+    Path("uv/uv.toml").write_text(f"[[proxy-index]]\nname = 'pypi'\nurl = '{HOST}/mirror'")
+    needs = read("uv.lock")
+    assert "not its mirror" in str(needs.concerns)
+    assert not needs.has_packages
+
+
+def test_the_index_of_a_script_keeps_its_need_for_a_login():
+    rows = [
+        'dependencies = ["lamp"]',
+        "[tool.uv]",
+        'sources.lamp.index = "own"',
+        f'index = [{{name = "own", url = "{HOST}/a", explicit = true, authenticate = "always"}}]',
+    ]
+    Path("tool.py").write_text("".join(f"# {row}\n" for row in ("/// script", *rows, "///")))
+    assert read("tool.py").credentials[f"{HOST}/a/"].authenticate == "always"

@@ -7,6 +7,7 @@ from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from dpip.base.http.credentials import split_policy
 from dpip.base.http.own_urls import is_of_any_setup
 from dpip.base.http.urls import index_root
 from dpip.base.pip.indexes import is_public_index, public_index_url
@@ -17,6 +18,7 @@ from dpip.projects import uv
 from dpip.projects.indexes import configured_indexes, credentials_in
 from dpip.projects.model import Indexes, NamedIndex
 from dpip.settings import load as load_settings
+from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
     from dpip.features.prefetch.reading.needs import Needs
@@ -28,6 +30,8 @@ def with_indexes(needs: Needs, project: UserProject) -> Needs:
     public = ""
     with suppress(PipMissing):
         public = public_index_url()
+    if project.tool is UV:
+        uv.check_no_foreign_proxy(project.path.absolute().parent, os.environ)
     if project.tool.project_file:
         needs = replace(needs, indexes=project.indexes.with_public(public))
     else:
@@ -45,11 +49,14 @@ def with_indexes(needs: Needs, project: UserProject) -> Needs:
         return indexes._replace(declared=(*used, *more), no_index=settings.no_index)
 
     configured = configured_indexes(project.path.absolute().parent, os.environ)
+    # Scripts and members have rows of their own, which only their sources name.
+    policies = (split_policy(url) for inputs, _ in parts for url in inputs.credentials)
+    of_sources = [NamedIndex(url, authenticate=policy) for url, policy in policies]
     return replace(
         needs,
         indexes=completed(needs.indexes),
         indexes_of_uv_pip=needs.indexes_of_uv_pip and completed(needs.indexes_of_uv_pip),
-        credentials=credentials_in((*configured, *project.indexes.declared, *more)),
+        credentials=credentials_in((*of_sources, *configured, *project.indexes.declared, *more)),
     )
 
 

@@ -48,7 +48,7 @@ if TYPE_CHECKING:
 ENVIRONMENT = "pyvenv.cfg"
 """The file that marks a virtual environment."""
 _VERSION = r"(\d\.\d{1,2}(?:\.\d{1,2})?)\b"
-_IN_VERSION_FILE = rf"(?m)^(?:cpython[-@])?{_VERSION}"
+_IN_VERSION_FILE = rf"(?m)^(?:c?python[-@]?)?{_VERSION}"
 _VERSION_FILE = ".python-version"
 _CURRENT = ".99"
 """Stands in for the third number of a current release, which dpip cannot know."""
@@ -361,3 +361,9 @@ def in_version_file(folder: Path, pattern: str = _IN_VERSION_FILE) -> str:
 def other_implementation(folder: Path) -> str:
     """Return a name such as "pypy" if a project's .python-version begins with that; else ""."""
     return in_version_file(folder, r"\A(?:#.*\n|\s)*(pypy|graalpy|pyodide)")
+
+
+def unsupported_request(folder: Path) -> str | None:
+    """Return the request in a project's .python-version if it is a range or a special build."""
+    request = r"(?:c?python[-@]?)?(?:[<>=~!].*|3\d+|3[\d.]+(?:[td]|\S*\+\w+)\S*)"
+    return in_version_file(folder, rf"\A(?:#.*\n|\s)*({request})").strip() or None

@@ -32,6 +32,7 @@ from dpip.features.prefetch.reading.pythons import (
     minor,
     other_implementation,
     shown_path,
+    unsupported_request,
     whole_version,
     without_stand_ins,
 )
@@ -40,11 +41,11 @@ from dpip.features.prefetch.reading.search import find
 from dpip.features.prefetch.reading.unread import unread_files, unread_script
 from dpip.projects import conda
 from dpip.projects.indexes import (
+    check_logins,
     configured_indexes,
     credentials_in,
     credentials_in_variables,
     project_indexes,
-    unused_login,
 )
 from dpip.projects.lookup import tool_of
 from dpip.projects.reader import is_project
@@ -228,6 +229,9 @@ def _about_python(project: LocalProject, target: Target, pythons: Pythons) -> Co
     if tool is UV and not chosen and (other := other_implementation(project.folder)):
         reason = f".python-version names {other}, but the files are chosen for CPython"
         return Concern(ConcernKind.OTHER_TOOL, reason)
+    if tool is UV and not chosen and (request := unsupported_request(project.folder)):
+        reason = f"dpip cannot tell which Python uv takes for {request} in .python-version"
+        return uncertain(reason, "name it with --python")
     if pythons.is_installed(target.python, project.path, tool):
         return None
     python = without_stand_ins(target.python, target)
@@ -294,8 +298,7 @@ def _depends_on(task: InstallTask, other: InstallTask) -> bool:
 def _credentials_in_variables(places: Sequence[Path]) -> Mapping[str, Login]:
     # Variables know an index by its name only. Any project below could claim it for its own host.
     folder = places[0].resolve() if len(places) == 1 else Path.cwd()
-    for note in filter(None, (unused_login(x, os.environ) for x in project_indexes(folder))):
-        sys.stderr.write(f"note: {printable(note)}\n")
+    check_logins(project_indexes(folder), os.environ)
     return credentials_in_variables(folder, os.environ)
 
 
