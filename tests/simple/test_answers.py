@@ -2,7 +2,14 @@
 
 import pytest
 
-from dpip.simple.answers import IndexAnswer, IndexResponse, Stored, judge
+from dpip.simple.answers import (
+    IndexAnswer,
+    IndexResponse,
+    PastRefusal,
+    Stored,
+    holds_in_outage,
+    judge,
+)
 
 PAGES = [
     '{"name": "Desk_Lamp", "files": []}',
@@ -66,3 +73,17 @@ def test_a_page_of_unknown_login_is_deleted_only_by_an_anonymous_404(has_credent
     response = IndexResponse("lamp", "https://index.example/lamp/", 404, b"", has_credentials)
     expected = IndexAnswer.REFUSAL if has_credentials else IndexAnswer.NO_PROJECT
     assert judge(response, Stored.OTHER_PAGE) is expected
+
+
+@pytest.mark.parametrize(
+    ("past", "holds"),
+    [
+        (PastRefusal(was_listed=False, has_other_file=True), True),
+        (PastRefusal(was_listed=False, has_other_file=False), False),
+        (PastRefusal(was_listed=True, has_other_file=True), False),
+        (PastRefusal(was_listed=False, has_other_file=False, is_of_pypi=True), True),
+        (PastRefusal(was_listed=True, has_other_file=False, is_of_pypi=True), False),
+    ],
+)
+def test_a_refusal_holds_in_an_outage_only_on_a_way_that_was_gone_before(past, holds):
+    assert holds_in_outage(past) == holds

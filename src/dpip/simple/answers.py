@@ -96,6 +96,29 @@ def judge(response: IndexResponse, stored: Stored) -> IndexAnswer:
     return IndexAnswer.REFUSAL if status in _DENIED else IndexAnswer.UNUSABLE
 
 
+class PastRefusal(msgspec.Struct, frozen=True):
+    """What is known about an index's last answer for a project, which was no page."""
+
+    was_listed: bool
+    """Whether that index has ever listed the project."""
+    has_other_file: bool
+    """Whether a file of the project is stored from another index."""
+    is_of_pypi: bool = False
+    is_moved_link_page: bool = False
+    """Whether it is the redirect of a page for --find-links, which leads to no other index."""
+
+
+def holds_in_outage(refusal: PastRefusal) -> bool:
+    """Return whether an index's last refusal may be repeated while that index is down.
+
+    It sends a tool to its next index, where a stranger may own the name, and this index may have
+    got the project since. So a tool must have gone that way before, which a stored file shows.
+    PyPI's answer needs no such file: it leads away from strangers, as to a folder of --find-links.
+    """
+    is_known_way = refusal.has_other_file or refusal.is_of_pypi
+    return refusal.is_moved_link_page or (is_known_way and not refusal.was_listed)
+
+
 def names_archive(body: bytes) -> bool:
     """Return whether a tool might find a package in a body, although that is no project's page."""
     return re.search(rf"{ARCHIVE_PATTERN}\b".encode(), body, re.IGNORECASE) is not None

@@ -136,6 +136,17 @@ def test_redirect_loops_and_other_schemes_are_refused(site: Site, transport: Tra
             get(transport, site.url + path, {}, 100)
 
 
+def test_a_host_that_is_down_is_not_waited_for_with_each_request(site, monkeypatch):
+    waits = []
+    monkeypatch.setattr(time, "sleep", waits.append)
+    site.on("/down", 500)
+    site.on("/back", 200, b"ok")
+    with closing(Transport()) as transport:
+        for path in ["/down"] * 10 + ["/back", "/down"]:
+            transport.send(Request(site.url + path)).close()
+    assert len(waits) == 3 * 3, "two requests before it counts as down, and one once it was back"
+
+
 def test_only_temporary_errors_are_retried(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     waits: list[float] = []
     monkeypatch.setattr(time, "sleep", waits.append)

@@ -123,6 +123,7 @@ class Pool:
         *,
         timeout: float,
         body: Iterable[bytes] | None = None,
+        may_retry: bool = True,
     ) -> BaseHTTPResponse:
         """Return the response with its body unread. Pass it to `release` after use.
 
@@ -137,7 +138,7 @@ class Pool:
             "headers": sent,
             "body": body,
             "timeout": timeout,
-            "retries": self._retry,
+            "retries": self._retry if may_retry else self._retry.new(total=0),
             "redirect": False,
             "preload_content": False,
             "decode_content": False,

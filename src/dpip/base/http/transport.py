@@ -10,6 +10,7 @@ from __future__ import annotations
 import io
 import threading
 import time
+from collections import Counter
 from contextlib import ExitStack, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Protocol
@@ -27,6 +28,7 @@ from dpip.base.http.node_proof import owner_token_in, require_proof
 from dpip.base.http.pauses import Patience, Pause, Pauses
 from dpip.base.http.pool import (
     NETWORK_ERRORS,
+    RETRY_STATUSES,
     Endpoint,
     Pool,
     Tunnel,
@@ -54,6 +56,7 @@ if TYPE_CHECKING:
     from urllib3 import BaseHTTPResponse
 
 CHUNK = 256 * 1024
+FAILURES_OF_DOWN_HOST = 2
 IDLE_PER_ORIGIN = 64
 SMALL_REST = 16384
 """Maximum number of unread bytes that are discarded to reuse a connection."""
@@ -138,6 +141,8 @@ class Transport:
         self._pauses = Pauses()
         self.patience: Patience | None = None
         """Set by a command that waits for longer than `SHORT_WAIT`, and tells its user so."""
+        self._failures: Counter[Origin] = Counter()
+        """By host, how many requests in a row have failed with all their attempts."""
         self._hosts = HostLookup()
         self._pools: dict[tuple[Origin, str, str] | None, Pool] = {}
         """By origin, proxy, and the owner's token if the requests carry it; None is the relay."""
@@ -241,6 +246,25 @@ class Transport:
             self._relay.record_host_response(request.method, response)
         return response
 
+    def _exchange(
+        self,
+        pool: Pool,
+        url: str,
+        method: str,
+        target: str,
+        headers: Mapping[str, str] | Iterable[tuple[str, str]],
+    ) -> Response:
+        """Send a request. A host that keeps failing gets one attempt, so that errors come soon."""
+        origin = origin_of(url)
+        may_retry = self._failures[origin] < FAILURES_OF_DOWN_HOST
+        try:
+            raw = pool.send(method, target, headers, timeout=self._timeout, may_retry=may_retry)
+        except NETWORK_ERRORS:
+            self._failures[origin] += 1
+            raise
+        self._failures[origin] = self._failures[origin] + 1 if raw.status in RETRY_STATUSES else 0
+        return Response(url, raw)
+
     def _ask_relay(
         self, method: str, url: str, target: str, headers: Mapping[str, str]
     ) -> Response | None:
@@ -254,7 +278,7 @@ class Transport:
         pool = self._pool(None, lambda: Endpoint("relay", 80, dial=lambda *_: relay.connect()))
         try:
             with debug_log.TimedRequest(method, url, debug_log.THROUGH_NODE) as logged:
-                response = Response(url, pool.send(method, *relayed, timeout=self._timeout))
+                response = self._exchange(pool, url, method, *relayed)
                 logged.status = response.status
                 logged.note = relay.describe(response)
         except RelayGone:
@@ -278,7 +302,7 @@ class Transport:
             partial(self._endpoint, url, proxy, proxy_headers, owner_token),
         )
         with debug_log.TimedRequest(method, url, debug_log.route_by(proxy)) as logged:
-            response = Response(url, pool.send(method, target, headers, timeout=self._timeout))
+            response = self._exchange(pool, url, method, target, headers)
             logged.status = response.status
         return response
 

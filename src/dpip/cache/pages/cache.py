@@ -44,7 +44,6 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import NOT_FOUND, NOT_STORED
-from dpip.base.pip.indexes import is_public_index
 from dpip.cache.pages.clients import IndexRefusal, UnverifiedIndex, was_overwritten
 from dpip.cache.pages.expiry import Expiry
 from dpip.cache.pages.freshness import (
@@ -62,9 +61,10 @@ from dpip.cache.pages.older_pages import (
 )
 from dpip.cache.pages.quarantines import contradicts_quarantine, last_quarantine
 from dpip.cache.pages.received import ReceivedContent
+from dpip.cache.pages.stored_refusals import may_repeat, repeated_refusal
 from dpip.cache.pages.storing import store_page
 from dpip.cache.protocols import ONLY_FILES_AT, is_filtering
-from dpip.simple.answers import IndexAnswer, IndexResponse, Stored, judge
+from dpip.simple.answers import IndexAnswer
 from dpip.simple.client import bypasses_caches, decoded
 from dpip.simple.model import Project, ProjectEntry
 from dpip.simple.page import Freshness, Page, PageRequest, PageResponse
@@ -78,11 +78,9 @@ from dpip.simple.repository import (
     UpstreamUnavailable,
 )
 from dpip.simple.routing import DEFAULT_SOURCE
-from dpip.store.catalog.absences import holds_in_outage
 from dpip.store.catalog.file_records import OWN_INDEX, to_records
 from dpip.store.catalog.records import PageRecord
 from dpip.store.catalog.tombstones import QUARANTINED, Reason
-from dpip.store.catalog.url_contents import LINKS
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Hashable, Iterator, Sequence
@@ -250,7 +248,7 @@ class PageCache:
                     hint=last_error.hint,
                     retry_after=retry_after(request, state, self._now(), client.policy),
                 )
-                return self._after_failure(lookup, last_error, otherwise=error)
+                return await self._after_failure(lookup, last_error, otherwise=error)
             case FreshnessDecision.OFFLINE:
                 not_stored = ProjectNotFound(
                     f"project {name!r} is not stored, and the node is offline",
@@ -258,7 +256,7 @@ class PageCache:
                 )
                 if lookup.stored is None or client.is_tool:
                     not_stored = not_stored.with_headers({NOT_STORED: "page"})
-                return self._during_outage(lookup, otherwise=not_stored)
+                return await self._during_outage(lookup, otherwise=not_stored)
 
     # What is stored
 
@@ -337,7 +335,7 @@ class PageCache:
         has_fallback = self._fallback(lookup) is not None
         no_response = NoResponse(f"the index does not respond for {lookup.name!r}", retry_after=0)
         if has_fallback and client.health.is_unresponsive(patient=lookup.waits_for_slow_index):
-            return self._during_outage(lookup, otherwise=no_response)
+            return await self._during_outage(lookup, otherwise=no_response)
         task = self._join_or_start(lookup)
         if has_fallback:
             await self._wait_for(task, lookup)
@@ -350,13 +348,13 @@ class PageCache:
                 return replace(self._stored_page(lookup.stored), is_stale=True)
             # The connection may be dead, so the next request gets a new one.
             self._running.pop(lookup.key, None)
-            return self._during_outage(lookup, otherwise=no_response)
+            return await self._during_outage(lookup, otherwise=no_response)
         try:
             return task.result()
         except DpipError as error:
             if _is_definite_refusal(lookup, error):
                 raise
-            page = self._after_failure(lookup, error, otherwise=error)
+            page = await self._after_failure(lookup, error, otherwise=error)
             log.warning("serving the stale page of %s: %s", lookup.name, error.message)
             return page
 
@@ -412,12 +410,14 @@ class PageCache:
 
     # Doing without the index
 
-    def _after_failure(self, lookup: _Lookup, error: DpipError, *, otherwise: DpipError) -> Page:
+    async def _after_failure(
+        self, lookup: _Lookup, error: DpipError, *, otherwise: DpipError
+    ) -> Page:
         """Return the stored page after a request has failed with `error`, or raise `otherwise`."""
         if self._is_page_from_other_index(lookup, error):
             raise otherwise
         if isinstance(error, UpstreamUnavailable):
-            return self._during_outage(lookup, otherwise=otherwise)
+            return await self._during_outage(lookup, otherwise=otherwise)
         # The index has answered, but with an old or unreadable page. Its files can be downloaded.
         if lookup.stored is None or lookup.stored.content is None:
             raise otherwise
@@ -443,7 +443,7 @@ class PageCache:
         files = fallback.answer.content.project.files
         return not all(file.url.startswith(url_prefix) for file in files)
 
-    def _during_outage(self, lookup: _Lookup, *, otherwise: DpipError) -> Page:
+    async def _during_outage(self, lookup: _Lookup, *, otherwise: DpipError) -> Page:
         """Return the last page of an index that cannot be asked, or repeat its last refusal."""
         if (fallback := self._fallback(lookup)) is None:
             if not lookup.client.is_tool and self._has_unverified_page(lookup.name):
@@ -456,18 +456,9 @@ class PageCache:
         cache, (record, content) = fallback
         if content is None:
             index_urls = {known.catalog.index_url for known in (self, *lookup.fallback_caches)}
-            # The redirect of a page for --find-links leads to no other index.
-            is_moved = lookup.name == LINKS and record.location
-            is_pypi = is_public_index(record.origin)
-            holds = partial(holds_in_outage, self.catalog, lookup.name, index_urls, is_pypi=is_pypi)
-            if not (is_moved or holds()):
+            if not await asyncio.to_thread(may_repeat, self.catalog, record, index_urls):
                 raise otherwise
-            headers = {"location": record.location} if record.location else {}
-            response = PageResponse(f"{record.origin}{lookup.name}/", record.http_status, headers)
-            answer = judge(
-                IndexResponse(lookup.name, response.url, response.status), Stored.NO_PAGE
-            )
-            raise IndexRefusal(lookup.name, response, answer, is_stale=True)
+            raise repeated_refusal(record)
         return Page(lookup.name, content, cache.catalog.index_url, is_stale=True, is_outage=True)
 
     def _fallback(self, lookup: _Lookup) -> _Fallback | None:

@@ -47,23 +47,20 @@ ORDER BY confirmed_at DESC LIMIT -1 OFFSET ?
 _DOWNLOADED = "SELECT sha256 FROM files WHERE index_url=? AND project=? AND sha256 IS NOT NULL"
 
 
-def holds_in_outage(
-    catalog: Catalog, name: str, index_urls: Collection[str], *, is_pypi: bool
-) -> bool:
-    """Return whether an index's last "no such project" may be repeated while the index is down.
+def was_listed(catalog: Catalog, name: str, index_urls: Collection[str]) -> bool:
+    """Return whether an index has ever listed a project. `index_urls` are its keys. Blocks."""
+    return any(_has_listed(catalog.for_index(url), name) for url in _same_index(index_urls))
 
-    That answer sends a tool to its next index, where a stranger may own the name, and this index
-    may have got the project since. So it is repeated only if a tool has gone that way before, which
-    a stored file of another index shows, and this index has never listed the project. PyPI's
-    answer needs no such file: it leads away from strangers, as to a folder of --find-links.
 
-    `index_urls` are the keys under which the catalog has the pages of that index. Blocks.
-    """
-    same = {url.removesuffix(UNVERIFIED) + end for url in index_urls for end in ("", UNVERIFIED)}
-    if any(_has_listed(catalog.for_index(url), name) for url in same):
-        return False
-    others = {OWN_INDEX, PUBLIC_URLS, *catalog.indexes(name)} - same
-    return is_pypi or any(_has_file(catalog.for_index(url), name) for url in others)
+def has_file_from_elsewhere(catalog: Catalog, name: str, index_urls: Collection[str]) -> bool:
+    """Return whether a file of a project is stored from another index than that one. Blocks."""
+    others = {OWN_INDEX, PUBLIC_URLS, *catalog.indexes(name)} - _same_index(index_urls)
+    return any(_has_file(catalog.for_index(url), name) for url in others)
+
+
+def _same_index(index_urls: Collection[str]) -> set[str]:
+    """Return the keys of an index, with and without the check of its certificate."""
+    return {url.removesuffix(UNVERIFIED) + end for url in index_urls for end in ("", UNVERIFIED)}
 
 
 def _has_listed(catalog: Catalog, name: str) -> bool:
