@@ -73,7 +73,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "node service": ("cli.commands.node.service", "Start the node at login"),
     "config": ("cli.commands.config", "Show and change settings"),
     "peers": ("features.peers.commands", "List, add and remove peers"),
-    "invite": ("features.team.commands", "Print an invitation to the team of this node"),
+    "invite": ("features.team.invite", "Print an invitation to the team of this node"),
     "join": ("features.team.commands", "Use the cache, packages and rules of a team"),
     "leave": ("features.team.commands", "Leave the team, and undo what `join` has changed"),
     "team": ("features.team.show", "Show the members, the savings and the rules of the team"),

@@ -1,4 +1,4 @@
-"""`dpip invite` on a team server; `dpip join` and `dpip leave` on its members.
+"""`dpip join` and `dpip leave`, on the members of a team.
 
 To be a member is to have the setting `team`. `join` tests the invitation before it sets that, and
 also does what `dpip setup` does, so that the rules hold for plain pip and uv. Given only a URL, it
@@ -13,7 +13,6 @@ from __future__ import annotations
 import asyncio
 import os
 import shlex
-import socket
 import sys
 import time
 from contextlib import ExitStack, aclosing, contextmanager, nullcontext, suppress
@@ -21,11 +20,9 @@ from dataclasses import dataclass
 from enum import Enum, auto
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
-from urllib.parse import urlsplit
 
 from dpip import settings
 from dpip.base.errors import DpipError, HomeTooOld, PortTaken, UsageError
-from dpip.base.http.addresses import is_loopback
 from dpip.base.http.invitation import Invitation, is_server_url
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.http.urls import index_root, without_credentials
@@ -37,11 +34,10 @@ from dpip.cache.upstream_index import upstream_of
 from dpip.cli.additions import DoctorReport
 from dpip.cli.arguments import add_json
 from dpip.cli.commands import config, setup
-from dpip.cli.output import print_result, print_secret
+from dpip.cli.output import print_result
 from dpip.cli.questions import confirm
 from dpip.client import settings_file
-from dpip.client.node import changes, on_demand, queries
-from dpip.client.node.servers import note_on_member, warn_that_members_ignore_mirror_rules
+from dpip.client.node import changes, queries
 from dpip.client.setup.inspection import plain_tools
 from dpip.client.setup.record import SetupRecord
 from dpip.client.setup.setup import SHELLS, UvConfigMethod, current_uv_method, write
@@ -51,8 +47,6 @@ from dpip.features.guard.rules import Action, short_line
 from dpip.features.identity.client import sign_in
 from dpip.features.identity.client.stored import SignInFile
 from dpip.features.identity.protocol import is_from_sign_in
-from dpip.features.private.commands import add_token, period
-from dpip.features.team.answers import TEAM_KEY
 from dpip.features.team.client import (
     InvitationRefused,
     TeamClient,
@@ -66,7 +60,6 @@ from dpip.features.team.protocol import AskRules, RulesAnswer, index_id
 from dpip.features.team.status import VARIABLE, overridden_lines, still_holding
 from dpip.features.team.stored_rules import Teams, leave_team, log_joining
 from dpip.home import Home
-from dpip.ipc.admin import NODE_SETTINGS
 from dpip.simple.routing import TEAM
 from dpip.store.catalog.senders import TEAM_SENDER, forget_senders
 from dpip.store.databases import Databases
@@ -93,12 +86,7 @@ def add_arguments_for(command: str, parser: argparse.ArgumentParser) -> None:
     """Declare the options of one of this module's commands."""
     add = parser.add_argument
     parser.set_defaults(command=command)
-    if command == "invite":
-        add("name", nargs="?", default="team", help="Who is invited, such as alice or ci")
-        text = "End the invitation after this time, such as 12h, 30d or 8w"
-        add("--expires", type=period, metavar="DURATION", help=text)
-        add("--url", help="URL at which members reach this node (default: from its settings)")
-    elif command == "join":
+    if command == "join":
         text = (
             f"The server's URL, to sign in; or the line from `dpip invite` (default: ${VARIABLE})"
         )
@@ -115,52 +103,9 @@ def add_arguments_for(command: str, parser: argparse.ArgumentParser) -> None:
 
 def run(args: argparse.Namespace) -> int:
     """Run one command; returns the exit code. Raises TeamError, NotRunning and UsageError."""
-    if args.command == "invite":
-        _invite(args)
-        return 0
     answer, lines = {"join": _join, "leave": _leave}[args.command](args)
     print_result(answer, *lines, as_json=args.json, is_prose=True)
     return 0
-
-
-def _invite(args: argparse.Namespace) -> None:
-    loaded = settings.load()
-    on_demand.prepare_to_serve(loaded)
-    admin = queries.admin(loaded.home)
-    # A service may have DPIP_PUBLIC_URL, which the administrator's shell lacks.
-    public_url = loaded.public_url or admin.get(NODE_SETTINGS)["public_url"]
-    url = (args.url or public_url or own_url(loaded, admin.node.url)).rstrip("/")
-    key = admin.get(TEAM_KEY)
-    if not is_server_url(url):
-        hint = "use --url with one such as https://packages.example"
-        raise UsageError("the URL of this node is not valid", hint=hint)
-    token = add_token(loaded.home, args.name, [], args.expires)
-    notes = [
-        f"Run `dpip join` with this secret line on each machine, or set {VARIABLE} to it.",
-        f"To revoke it: dpip private token remove {token['id']}",
-    ]
-    if is_loopback(urlsplit(url).hostname or ""):
-        notes.append("warning: only this machine reaches the node: see the setting host, or --url")
-    elif url.startswith("http:"):
-        notes.append("warning: without HTTPS, the network can read the token and private packages")
-    sys.stderr.writelines(f"{note}\n" for note in notes)
-    note_on_member(loaded)
-    warn_that_members_ignore_mirror_rules(loaded.home)
-    text = Invitation(url, key, token["secret"]).text
-    answer = {"invitation": text, "id": token["id"], "expires": token["expires"]}
-    print_secret(answer, text, as_json=args.json)
-
-
-def own_url(loaded: Settings, listening: str) -> str:
-    """Return the URL at which other machines most likely reach a node."""
-    if loaded.public_url:
-        return loaded.public_url
-    is_everywhere = loaded.host in {"0.0.0.0", "::"}
-    host = socket.gethostname().partition(".")[0] if is_everywhere else loaded.host
-    named = loaded._replace(host=next(iter(loaded.allowed_hosts), host))
-    if loaded.tls_files:
-        return named.https_url
-    return named._replace(port=urlsplit(listening).port or 80).url
 
 
 class _Setup(Enum):

@@ -11,7 +11,7 @@ from dpip import settings
 from dpip.cli.arguments import add_json
 from dpip.cli.output import print_secret
 from dpip.client.node import on_demand
-from dpip.features.team.commands import own_url
+from dpip.features.team.invite import own_url
 from dpip.home import Home
 from dpip.ipc.owner import Owner
 from dpip.node.access.team_sessions import owner_of
