@@ -120,6 +120,21 @@ def test_what_was_prefetched_from_two_indexes_installs_in_an_outage(
     assert installed(machine) == ["acme_tool-1.0", "lamp-1.0"]
 
 
+def test_a_sync_that_keeps_its_lock_gets_no_warning_in_an_outage(
+    machine, index, company, uv, write_project
+):
+    write_project("lamp")
+    index.add("lamp", wheel("lamp", "1.0"))
+    machine.dpip("run", "--", uv, "lock")
+    machine.dpip("prefetch")
+    index.add("lamp", wheel("lamp", "2.0"))
+    machine.dpip("run", "--", uv, "lock", "--upgrade", "--dry-run")
+    go_down(index)
+
+    assert "warning" not in machine.dpip("run", "--", uv, "sync", "--refresh").stderr
+    assert "warning" in machine.dpip("run", "--", uv, "sync", "--upgrade").stderr
+
+
 def recent(archive):
     return replace(archive, upload_time=datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ"))
 
@@ -164,6 +179,23 @@ def test_a_fault_of_the_index_gives_no_stranger_and_loses_no_file(
     go_down(company)
     assert install(*through_dpip) == ["acme_tool-1.0"]
     assert "vanished" not in machine.dpip("rules", "alarms", code=None).stdout
+
+
+def test_prefetch_names_an_expired_token_and_takes_the_new_one(machine, company, uv, write_project):
+    def log_in(token):
+        machine.call(uv, "auth", "login", company.url, "-u", "me", "--password", token)
+
+    write_project("acme-tool")
+    company.add("acme-tool", wheel("acme-tool", "1.0"))
+    company.require("me", "old", otherwise=Reply(404))
+    log_in("old")
+    machine.call(uv, "lock")
+    machine.dpip("prefetch")
+    company.require("me", "new", otherwise=Reply(404))
+    said = machine.dpip("prefetch", code=1)
+    assert "login" in said.stdout + said.stderr
+    log_in("new")
+    machine.dpip("prefetch")
 
 
 @pytest.mark.parametrize("command", ["install", "resolve"])

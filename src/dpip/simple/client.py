@@ -305,7 +305,10 @@ class IndexClient:
         """Yield the project list in the order of the index, in constant memory."""
         async with ask(self._transport, self._root, {"Accept": ACCEPT}) as response:
             if response.status != 200:
-                raise _status_error(response.status, _headers(response), self._root)
+                error = _status_error(response.status, _headers(response), self._root)
+                if response.status in NOT_FOUND:
+                    error.hint = f"check that URL; {LOGIN_HINT}"
+                raise error
             is_json = self._response(response, b"").is_json
             reader = JsonListReader() if is_json else HtmlListReader()
             async for data in body(response, self._root):

@@ -28,6 +28,8 @@ USER_AGENT = f"dpip/{__version__} pip/compatible"
 NOT_STORED = "dpip-not-stored"
 """Header of a node's 404 that is not the index's word. It says what the node lacks: the "page", so
 that the index may have the project, or the "files" of a project that the index does list."""
+HIDDEN_PROJECT = "dpip-hidden-project"
+"""Header that a node adds to an index's 404 for a project which that index has shown to a login."""
 ONLY_CACHED = "only-if-cached"
 """With this `Cache-Control`, a cache answers by itself, or with 504 (RFC 9111, 5.2.1.7)."""
 FIRST_BYTE = "bytes=0-0"

@@ -42,7 +42,9 @@ class IndexRefusal(ProjectNotFound):
         is_object_store = answer is IndexAnswer.NO_PROJECT and response.status == 403
         self.status = 404 if is_object_store else response.status
         """The status that the node goes by, and stores."""
-        if answer is IndexAnswer.REFUSAL and response.status in NOT_FOUND:
+        self.is_hidden = answer is IndexAnswer.REFUSAL and response.status in NOT_FOUND
+        """Whether the index denies having a project that it has shown to a login."""
+        if self.is_hidden:
             message = f"the index no longer shows the project {name!r}"
             super().__init__(message, hint=LOGIN_HINT, project=name)
         else:

@@ -106,7 +106,9 @@ def run_through_node(
             reason = f"{reason}; {hint}" if reason else hint
         if report.missing_commits:
             _print_missing_commits(parsed, report)
-    report.is_locked = code == 0 and _only_follows_lock(parsed)
+    report.is_locked = code == 0 and (
+        _only_follows_lock(parsed) or _has_installed_lock(parsed, locks_before)
+    )
     # These projects have files from a snapshot or another published index, for which the node makes
     # up URLs. They lead to a warning that a lock file may now work only through dpip.
     if report.followed_projects and not _may_have_written_urls(parsed, locks_before, report):
@@ -125,6 +127,15 @@ def _only_follows_lock(command: CommandLine) -> bool:
     if len(calls) != 1 or calls[0].has("with", "with-editable", "with-requirements"):
         return False
     return calls[0].is_certain and calls[0].is_alone and calls[0].has("locked", "frozen")
+
+
+def _has_installed_lock(command: CommandLine, locks_before: list[str] | None) -> bool:
+    """Return whether a command such as `uv sync` has installed a lock file that is unchanged."""
+    calls = command.calls_of(*TOOLS)
+    if len(calls) != 1 or calls[0].has("upgrade", "upgrade-package", "upgrade-group"):
+        return False
+    is_install = command.tool.project_file and calls[0].subcommand in {"sync", "install"}
+    return bool(is_install and any(locks_before or ())) and _lock_texts(command) == locks_before
 
 
 def _may_have_written_urls(

@@ -328,6 +328,9 @@ def _one_round(config: Settings, limits: SyncLimits, args: argparse.Namespace) -
     if (more := done.changed - len(done.changes)) > 0:
         lines.append(f"  and {more:,} more")
     lines += _lines(covered)
+    if covered.failing:
+        with Databases(config.home) as databases:
+            lines += map(_failing_line, queue.SyncQueue(databases.catalog).failing(SHOWN))
     _add_head(config, answer, lines)
     print_result(answer, *lines, as_json=args.json, is_prose=True)
     return 0 if covered.complete and not done.problems else 1
@@ -357,10 +360,14 @@ def _status(config: Settings, *, as_json: bool) -> int:
     lines = [*_lines(covered)]
     _add_head(config, answer, lines)
     lines += [f"problem: {problem}" for problem in covered.problems]
-    lines += [f"failing: {one.name}: {one.problem} ({one.failures} times)" for one in failing]
+    lines += map(_failing_line, failing)
     lines += [f"missing: {one.filename}" for one in missing]
     print_result(answer, *lines, as_json=as_json, is_prose=True)
     return 0 if covered.complete else 1
+
+
+def _failing_line(project: queue.FollowedProject) -> str:
+    return f"failing: {project.name}: {project.problem} ({project.failures} times)"
 
 
 def _add_head(config: Settings, answer: dict[str, Any], lines: list[str]) -> None:

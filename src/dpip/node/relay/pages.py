@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 from urllib.parse import unquote, urljoin, urlsplit
 
 from dpip.base.http.caching import FRESH_FOR
-from dpip.base.http.urls import NOT_FOUND, REDIRECTS, index_root
+from dpip.base.http.urls import HIDDEN_PROJECT, NOT_FOUND, REDIRECTS, index_root
 from dpip.cache.pages.clients import IndexFailure, IndexRefusal, PageClient
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.cache.stored_pages import stored_page
@@ -239,13 +239,7 @@ class RelayedPages:
         try:
             page = await self._filtered(client)
         except IndexRefusal as refusal:
-            if request.has_password_in(refusal.response):
-                raise NotForPackages("a redirect with a password is not cached") from None
-            if has_rules:
-                _require_page_as_target(request, refusal.response, address.name)
-            return relayed(
-                request, refusal.response, address.name, is_stale=refusal.is_stale, error=refusal
-            )
+            return _relayed_refusal(request, refusal, address.name, has_rules=has_rules)
         except IndexFailure as failure:
             if has_rules and names_archive(failure.response.body):
                 raise  # The tool may read it all the same, and would see the blocked releases.
@@ -434,6 +428,20 @@ def is_anonymous(content: PageContent) -> bool:
 
 def _known_indexes(defaults: DefaultIndexes, request: ToolRequest) -> set[str]:
     return {*request.context.indexes, *defaults.roots}
+
+
+def _relayed_refusal(
+    request: ToolRequest, refusal: IndexRefusal, name: str, *, has_rules: bool
+) -> Response:
+    """Pass on an index's refusal. Raises NotForPackages and UpstreamInvalid."""
+    if request.has_password_in(refusal.response):
+        raise NotForPackages("a redirect with a password is not cached") from None
+    if has_rules:
+        _require_page_as_target(request, refusal.response, name)
+    answer = relayed(request, refusal.response, name, is_stale=refusal.is_stale, error=refusal)
+    if refusal.is_hidden and request.context.is_own_command:
+        answer.headers[HIDDEN_PROJECT] = "1"
+    return answer
 
 
 def _require_page_as_target(request: ToolRequest, response: PageResponse, name: str) -> None:

@@ -27,7 +27,13 @@ from dpip.base.http.caching import FRESH_FOR, max_age
 from dpip.base.http.credentials import HOW_TO_AUTHENTICATE
 from dpip.base.http.errors import BadAnswer, HttpFailure, NotOffline
 from dpip.base.http.transport import Request
-from dpip.base.http.urls import NOT_STORED, index_root, origin_of, without_credentials
+from dpip.base.http.urls import (
+    HIDDEN_PROJECT,
+    NOT_STORED,
+    index_root,
+    origin_of,
+    without_credentials,
+)
 from dpip.base.pip.indexes import is_at_public_index, is_public_index
 from dpip.base.secrets.url_secrets import bare_url
 from dpip.base.threads.workers import in_parallel
@@ -100,6 +106,8 @@ class ProjectPages:
         self._headers = {**_HEADERS, "Cache-Control": "max-age=0"} if config.refresh else _HEADERS
         self._kept: dict[str, ProjectPage | UnavailableFact] = {}
         """Each build has a resolve of its own, which must not request these again."""
+        self._hidden: dict[str, str] = {}
+        """By name, the URL of a page that the relay has read with a login, and that is gone."""
         self._seen: dict[str, ProjectPage | UnavailableFact] = {}
         """All that was returned, also from the cache."""
         self._hidden: dict[str, tuple[str, list[str]]] = {}
@@ -250,6 +258,8 @@ class ProjectPages:
             return UnavailableFact("refused", PRIVATE)
         if self._config.offline:
             return _NEVER_ASKED  # It may have been published since.
+        if url := self._hidden.get(name):
+            return UnavailableFact("refused", f"{url} no longer shows it ({LOGIN_HINT})")
         if source:
             return NOT_ON_INDEX
         return UnavailableFact("not-found", f"no index has a project {name}")
@@ -301,6 +311,8 @@ class ProjectPages:
             until = self._now + min(self._lifetime(response), MAX_LIFETIME)
             if response.status == 404 and (lacking := response.headers.get(NOT_STORED)):
                 return _WITHOUT_FILES if lacking == "files" else _NEVER_ASKED
+            if HIDDEN_PROJECT in response.headers:
+                self._hidden[name] = bare
             received = response.receive(page_parser.MAX_PAGE) if response.status == 200 else b""
         with _PARSING:
             body = response.decode(received, page_parser.MAX_PAGE) if received else b""
@@ -404,7 +416,9 @@ def _refusal(url: str, status: int) -> UnavailableFact:
     detail = f"{url} responded with status {status}"
     if status in {401, 407}:
         return UnavailableFact("refused", f"{detail} ({HOW_TO_AUTHENTICATE})")
-    if status != 403:
+    if status == 403:
+        detail += " (the login may be missing, or have expired)"
+    else:
         detail += f", although it has had this project ({LOGIN_HINT}; {_IF_DELETED})"
     return UnavailableFact("refused", detail, is_forbidden=True)
 

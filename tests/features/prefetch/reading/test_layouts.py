@@ -252,6 +252,16 @@ def test_a_script_is_installed_from_its_lock_file() -> None:
     assert concern.remedy == "run `uv lock --script tool.py`"
 
 
+def test_the_members_of_a_workspace_need_no_note(capsys):
+    lock = "version = 1\n[[package]]\nname = 'app'\nsource.virtual = '.'\n"
+    lock += "[[package]]\nname = 'lib'\nsource.virtual = 'examples/lib'\n"
+    lock += "dependencies = [{ name = 'ant' }]\n[[package]]\nname = 'ant'\nversion = '1'\n"
+    root = project("app") + "[tool.uv.workspace]\nmembers = ['examples/*']"
+    member = {"examples/lib/pyproject.toml": project("lib", "ant")}
+    assert len(tasks({"uv.lock": lock, "pyproject.toml": root} | member)) == 1
+    assert capsys.readouterr().err == ""
+
+
 def test_a_dependency_by_path_has_groups_that_are_not_locked(
     capsys: pytest.CaptureFixture[str],
 ) -> None:

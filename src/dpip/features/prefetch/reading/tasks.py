@@ -53,6 +53,7 @@ from dpip.projects.without_builds import working_directory
 from dpip.resolver.inputs import PROJECT_FILE
 from dpip.resolver.markers import environment
 from dpip.tools.uv import UV
+from dpip.tools.uv_workspace import workspace_root
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -265,9 +266,17 @@ def _without_covered_projects(
             is_covered = is_locked or _depends_on(task, other)
             if is_covered and other.project not in left_out:
                 left_out.setdefault(task.project, other.project)
-    for project, whole in left_out.items():
-        line = f"note: {project} counts only as {whole} installs it, with the other packages there"
-        sys.stderr.write(f"{printable(line)}\n")
+    for whole in dict.fromkeys(left_out.values()):
+        # That is what everybody expects of the members of a workspace.
+        parts = [
+            str(project)
+            for project, covering in left_out.items()
+            if covering == whole
+            and workspace_root(project.folder.resolve()) != whole.folder.resolve()
+        ]
+        if parts:
+            line = f"note: {short_list(parts)} counts only as {whole} installs it"
+            sys.stderr.write(f"{printable(line)}, with the other packages there\n")
     return [task for task in tasks if task.project not in left_out]
 
 
