@@ -51,6 +51,7 @@ if TYPE_CHECKING:
     import argparse
     from collections.abc import Iterator
 
+    from dpip.features.mirror.sync.due import FollowedProject
     from dpip.features.mirror.sync.queue import Coverage
     from dpip.features.mirror.sync.sync import SyncRound
     from dpip.settings import Settings
@@ -366,7 +367,7 @@ def _status(config: Settings, *, as_json: bool) -> int:
     return 0 if covered.complete else 1
 
 
-def _failing_line(project: queue.FollowedProject) -> str:
+def _failing_line(project: FollowedProject) -> str:
     return f"failing: {project.name}: {project.problem} ({project.failures} times)"
 
 

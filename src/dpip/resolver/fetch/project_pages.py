@@ -106,7 +106,7 @@ class ProjectPages:
         self._headers = {**_HEADERS, "Cache-Control": "max-age=0"} if config.refresh else _HEADERS
         self._kept: dict[str, ProjectPage | UnavailableFact] = {}
         """Each build has a resolve of its own, which must not request these again."""
-        self._hidden: dict[str, str] = {}
+        self._behind_login: dict[str, str] = {}
         """By name, the URL of a page that the relay has read with a login, and that is gone."""
         self._seen: dict[str, ProjectPage | UnavailableFact] = {}
         """All that was returned, also from the cache."""
@@ -258,7 +258,7 @@ class ProjectPages:
             return UnavailableFact("refused", PRIVATE)
         if self._config.offline:
             return _NEVER_ASKED  # It may have been published since.
-        if url := self._hidden.get(name):
+        if url := self._behind_login.get(name):
             return UnavailableFact("refused", f"{url} no longer shows it ({LOGIN_HINT})")
         if source:
             return NOT_ON_INDEX
@@ -312,7 +312,7 @@ class ProjectPages:
             if response.status == 404 and (lacking := response.headers.get(NOT_STORED)):
                 return _WITHOUT_FILES if lacking == "files" else _NEVER_ASKED
             if HIDDEN_PROJECT in response.headers:
-                self._hidden[name] = bare
+                self._behind_login[name] = bare
             received = response.receive(page_parser.MAX_PAGE) if response.status == 200 else b""
         with _PARSING:
             body = response.decode(received, page_parser.MAX_PAGE) if received else b""
