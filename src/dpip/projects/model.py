@@ -264,6 +264,9 @@ class ProjectTool:
         """Return its settings for installing a file, except those that are read with that file."""
         return {}
 
+    def check_no_mirror(self, folder: Path, environ: Mapping[str, str]) -> None:
+        """Raise UsageError if the tool would ask a mirror, and dpip the index behind it."""
+
     def add_limits(self, folder: Path, environ: Mapping[str, str], inputs: ProjectInputs) -> None:
         """Add its settings about versions that `settings.py` does not. Raises UsageError."""
 

@@ -119,6 +119,13 @@ class _Uv(ProjectTool):
         files = settings_of_uv((), folder, environ).files
         return {each: settings for each, settings in files.items() if each.parent != read}
 
+    def check_no_mirror(self, folder: Path, environ: Mapping[str, str]) -> None:
+        for place, _ in foreign_proxies(settings_of_uv((), folder, environ)):
+            raise UsageError(
+                f"{place} is not obeyed: dpip would ask the index, and not its mirror;"
+                " name the mirror as an index"
+            )
+
     def add_limits(self, folder: Path, environ: Mapping[str, str], inputs: ProjectInputs) -> None:
         """Add `exclude-newer` from a variable, or from the user's files if the project has none."""
         from dpip.resolver.dates import cutoff  # noqa: PLC0415 - slow, and only for resolving
@@ -189,15 +196,6 @@ def check_no_skipped_index(folder: Path, environ: Mapping[str, str]) -> None:
                 " all can write",
                 hint=f"if you trust that file, copy it to {folder}; else have it removed",
             )
-
-
-def check_no_foreign_proxy(folder: Path, environ: Mapping[str, str]) -> None:
-    """Raise UsageError if uv would ask a mirror in the place of an index."""
-    for place, _ in foreign_proxies(settings_of_uv((), folder, environ)):
-        raise UsageError(
-            f"{place} is not obeyed: dpip would ask the index, and not its mirror;"
-            " name the mirror as an index"
-        )
 
 
 def has_foreign_proxy(value: Any) -> bool:

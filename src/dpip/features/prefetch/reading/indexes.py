@@ -18,7 +18,6 @@ from dpip.projects import uv
 from dpip.projects.indexes import configured_indexes, credentials_in
 from dpip.projects.model import Indexes, NamedIndex
 from dpip.settings import load as load_settings
-from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
     from dpip.features.prefetch.reading.needs import Needs
@@ -30,8 +29,7 @@ def with_indexes(needs: Needs, project: UserProject) -> Needs:
     public = ""
     with suppress(PipMissing):
         public = public_index_url()
-    if project.tool is UV:
-        uv.check_no_foreign_proxy(project.path.absolute().parent, os.environ)
+    project.reader.check_no_mirror(project.path.absolute().parent, os.environ)
     if project.tool.project_file:
         needs = replace(needs, indexes=project.indexes.with_public(public))
     else:
