@@ -119,7 +119,8 @@ class FileBlockstore(Blockstore):
     """The blocks of a CAR file, in front of the store `inner`. Not for several threads.
 
     Only their positions are in memory; `get` reads and verifies a block. `damage` says why the file
-    could not be read to its end, or is None. Raises the errors of `read`.
+    could not be read to its end, or is None. `last` is the CID of the last block that could be
+    found, or None. Raises the errors of `read`.
 
     `file` must be seekable and at its start, and stay open while the store is used.
     """
@@ -130,6 +131,7 @@ class FileBlockstore(Blockstore):
         self._places: dict[bytes, tuple[int, int]] = {}
         self.roots = read(file).roots
         self.damage: str | None = None
+        self.last: CID | None = None
         try:
             self._find_blocks()
         except (InvalidCar, InvalidCid, LimitExceeded) as error:
@@ -148,6 +150,7 @@ class FileBlockstore(Blockstore):
                 raise LimitExceeded(f"CAR file has more than {MAX_BLOCKS:,} blocks")
             cid, at = CID.read(file.read(min(length, _MAX_CID)))
             self._places[cid.multihash] = start + at, length - at
+            self.last = cid
             file.seek(start + length)
 
     def get(self, cid: CID) -> bytes:

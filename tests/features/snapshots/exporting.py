@@ -13,11 +13,12 @@ from dpip.features.private.packages import PrivatePackages
 from dpip.features.snapshots.snapshot import (
     Snapshot,
     SnapshotFile,
-    blocks_of,
     make_snapshot,
     write_car,
 )
+from dpip.features.snapshots.updates import base_in_file, base_in_store, write_update
 from dpip.home import Home
+from dpip.ipfs.blockstore import MemoryBlockstore
 from dpip.ipfs.cid import CID
 from dpip.ipfs.disk.pins import Pins
 from dpip.simple.names import project_from_filename
@@ -29,7 +30,7 @@ def export(
     path: Path,
     public: Sequence[Archive],
     private: Sequence[Archive] = (),
-    since: CID | None = None,
+    since: CID | Path | None = None,
     *,
     with_times: bool = False,
 ) -> Snapshot:
@@ -44,7 +45,12 @@ def export(
             return SnapshotFile(project, archive.filename, archive.sha256, size, uploaded)
 
         made = make_snapshot(archives, [*map(stored, public)], [*map(stored, private)], max)
-        write_car(made, file, blocks_of(made.blocks, since) if since else (), max)
+        if since is None:
+            write_car(made, file, max)
+        elif isinstance(since, Path):
+            write_update(made, base_in_file(since, MemoryBlockstore()), file, max)
+        else:
+            write_update(made, base_in_store(since, made.blocks), file, max)
     return made
 
 

@@ -251,7 +251,9 @@ def test_a_file_of_an_unlisted_host_is_private(index: FixtureIndex, tmp_path: Pa
     used = dpip("snapshot", "use", str(file), "--include-private", DPIP_HOME=str(other))
     assert used.returncode == 0, used.stderr
     assert made.stdout == used.stdout
-    assert made.stdout.endswith(" (private packages)\n")
+    assert [line[:3] for line in made.stdout.split()] == ["baf", "baf"]
+    for done in (made, used):
+        assert "The CIDs of its public and of its private packages:\n" in done.stderr
     with node(other, "--index-url", index.url, "--offline"):
         install("uv", other, tmp_path / "target", "-r", str(wanted))
     assert installed(tmp_path / "target") == {"model-1.0", "needed-2.0", "source-1.0"}

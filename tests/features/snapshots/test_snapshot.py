@@ -237,7 +237,7 @@ def test_a_later_snapshot_has_only_what_is_new(use: Use, tmp_path: Path) -> None
     assert (tmp_path / "b.car").stat().st_size < len(NEW_LAMP.content) / 20
     before = state()
     error = use(tmp_path / "b.car", code=1)
-    assert "b.car is incomplete: the page of oil is missing" in error
+    assert f"b.car is an update, and its base is not stored here: {first}" in error
     assert "--since" in error
     assert state() == before
     use(tmp_path / "a.car")
@@ -578,9 +578,7 @@ def test_the_printed_cids_cover_the_private_packages(
     use: Use, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     made = export(path := tmp_path / "a.car", [LAMP], [SECRET])
-    assert (
-        use(path, "--include-private") == f"{made.root}\n{made.private_root} (private packages)\n"
-    )
+    assert use(path, "--include-private") == f"{made.root}\n{made.private_root}\n"
     assert main(["snapshot", "show", str(path), "--json"]) == 0
     printed = capsys.readouterr()
     assert json.loads(printed.out)["private_root"] == str(made.private_root)

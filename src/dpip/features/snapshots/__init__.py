@@ -2,7 +2,8 @@
 
 `creating.py` lets `features/prefetch/` fetch what the projects need, and `verdicts.py` says whether
 that is enough. `snapshot.py` writes it as a published index in a CAR file. On the other machine,
-`importing.py` verifies and stores it, and `checks.py` says what is in it.
+`importing.py` verifies and stores it, and `showing.py` and `checks.py` say what is in it.
+`updates.py` writes and reads the files that have only what an earlier one lacks.
 
 For a machine without dpip, `wheelhouse.py` lays out the same files as a folder. `pythons.py` adds
 Python itself to either (docs/design.md#wheelhouses-and-tools).

@@ -15,8 +15,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import sys
-from collections import Counter
-from dataclasses import asdict
 from itertools import takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -24,8 +22,7 @@ from typing import TYPE_CHECKING, Any
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.git.sources import is_repository_archive
-from dpip.base.units import counted, format_size, short_list
-from dpip.cache.files.restricted_files import PrivateFiles
+from dpip.base.units import short_list
 from dpip.cli import team_pins
 from dpip.cli.arguments import add_json, add_targets, add_with, whole_project
 from dpip.cli.output import Progress, Table, print_result
@@ -42,20 +39,16 @@ from dpip.features.published.following import reading
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.project_page import read_page
 from dpip.features.snapshots.checks import (
-    SnapshotComparison,
     check_private_names,
-    compare_with_index,
 )
 from dpip.features.snapshots.common import (
     PrivateInSnapshot,
-    coverage_of,
     format_cids,
     is_file,
     mention_pythons,
-    mention_repositories,
     named_snapshot,
     names_of,
-    print_coverage,
+    print_label_of_cids,
     summary_of,
 )
 from dpip.features.snapshots.creating import create_snapshot
@@ -64,19 +57,24 @@ from dpip.features.snapshots.importing import (
     MissingBlocks,
     files_of,
     store_index,
-    verified,
 )
 from dpip.features.snapshots.removing import imported_files, remove_snapshot
+from dpip.features.snapshots.showing import (
+    compare_and_warn,
+    public_files,
+    show_snapshot,
+    verified_file,
+)
 from dpip.features.snapshots.snapshot import PIN, SnapshotFile
 from dpip.home import check_format
 from dpip.ipfs import CID
 from dpip.ipfs.errors import IpfsError
-from dpip.simple.filenames import is_distribution_of, release_key
+from dpip.simple.filenames import release_key
 from dpip.simple.names import normalize
 from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.routing import TEAM, uploads_of
 from dpip.simple.upload import FileExists
-from dpip.store.archives.content_store import NotInStore, opened, with_file_errors
+from dpip.store.archives.content_store import NotInStore, opened
 from dpip.store.archives.pin_names import import_pin, private_root_in
 from dpip.store.archives.repositories import note_arrival
 from dpip.store.databases import Databases
@@ -84,11 +82,9 @@ from dpip.store.team_config import settings_in_force
 
 if TYPE_CHECKING:
     import argparse
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Sequence
 
     from dpip.features.snapshots.importing import VerifiedFile, VerifiedIndex
-    from dpip.ipfs import Blockstore
-    from dpip.ipfs.disk import Archives
     from dpip.settings import Settings
     from dpip.simple.model import File
 
@@ -131,7 +127,11 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         metavar="NAME",
         help="Leave out a package, such as one that cannot be stored (repeatable)",
     )
-    add("--since", metavar="SNAPSHOT", help="Leave out of the file what an earlier snapshot has")
+    add(
+        "--since",
+        metavar="SNAPSHOT",
+        help="Write an update, without what an earlier snapshot or update has",
+    )
     add(
         "--include-private",
         action="store_true",
@@ -200,7 +200,9 @@ def _use(config: Settings, args: argparse.Namespace) -> None:
         public = _files_if_readable(config, args.snapshot, wanted.root)
     # A snapshot may be wanted just because the index hangs, and this comparison only warns.
     seconds = min(config.upstream_timeout, config.timeouts.snapshot_comparison)
-    comparison = _compare(config._replace(upstream_timeout=seconds), public, quiet=args.quiet)
+    comparison = compare_and_warn(
+        config._replace(upstream_timeout=seconds), public, quiet=args.quiet
+    )
     order = map(Subscription.parse, following.follow(config, wanted, args))
     for earlier in takewhile(lambda one: not one.is_same(wanted), order):
         _warn_if_hidden(config, public, earlier)
@@ -212,6 +214,8 @@ def _use(config: Settings, args: argparse.Namespace) -> None:
     }
     if comparison.not_on_index:
         answer["not_on_index"] = comparison.not_on_index
+    if not (args.quiet or args.json):
+        print_label_of_cids(private_root)
     print_result(answer, format_cids(wanted.root, private_root), as_json=args.json)
 
 
@@ -262,43 +266,12 @@ def _files_if_readable(config: Settings, address: str, root: str) -> list[Snapsh
         return []
 
 
-def _compare(
-    config: Settings, public: Sequence[SnapshotFile], *, quiet: bool
-) -> SnapshotComparison:
-    """Compare files with the index, and warn of those that it does not have, even if `quiet`."""
-    with Databases(config.home) as databases:
-        comparison = asyncio.run(compare_with_index(config, databases, public))
-    # All of them, or a forged file could hide behind ten harmless ones.
-    for filename, reason in sorted(comparison.not_on_index.items()):
-        sys.stderr.write(f"warning: {printable(filename)}: {reason}\n")
-    if comparison.not_on_index:
-        sys.stderr.write("hint: install such files only if you trust the maker of the snapshot\n")
-    for reason, count in () if quiet else Counter(comparison.not_compared.values()).items():
-        sys.stderr.write(
-            f"note: {counted(count, 'file')} could not be compared with the index:"
-            f" {printable(reason)}\n"
-        )
-    return comparison
-
-
-@contextlib.contextmanager
-def _verified(
-    path: Path, archives: Archives, databases: Databases, *, quiet: bool
-) -> Iterator[VerifiedIndex]:
-    with (
-        with_file_errors(),
-        Progress("verifying", unit="B", quiet=quiet) as progress,
-        verified(path, archives, PrivateFiles.of(databases, archives), progress.show) as index,
-    ):
-        yield index
-
-
 def _import(config: Settings, path: Path, args: argparse.Namespace) -> VerifiedIndex:
     """Verify and store the snapshot in a file, and return what it has."""
     with (
         opened(config.home) as archives,
         Databases(config.home) as databases,
-        _verified(path, archives, databases, quiet=args.quiet) as index,
+        verified_file(path, archives, databases, quiet=args.quiet) as index,
         Progress("storing", unit="B", quiet=args.quiet) as storing,
     ):
         _check_private(path, index.private, databases, is_wanted=args.include_private)
@@ -377,55 +350,7 @@ def _check_new_uploads(
         )
 
 
-# Looking at snapshots
-
-
-def _show(config: Settings, args: argparse.Namespace) -> None:
-    private: list[SnapshotFile] = []
-    private_root = None
-    if is_file(args.snapshot):
-        with (
-            opened(config.home) as archives,
-            Databases(config.home) as databases,
-            _verified(Path(args.snapshot), archives, databases, quiet=args.quiet) as index,
-        ):
-            root, public = str(index.root), [each.file for each in index.public]
-            private_root, private = index.private_root, [each.file for each in index.private]
-    else:
-        root = named_snapshot(args.snapshot).root
-        with reading.opened(config, args.snapshot) as blocks:
-            public = _files_in(blocks, root)
-    files = [
-        {key: getattr(file, key) for key in ("project", "filename", "sha256", "size")}
-        | {"private": is_private}
-        for group, is_private in ((public, False), (private, True))
-        for file in sorted(group)
-    ]
-    mention_repositories([*public, *private])
-    rows = [(_shown_name(x), format_size(x["size"]), "private" * x["private"]) for x in files]
-    table = Table(("file", "size", ""), rows)
-    covers = coverage_of([*public, *private])
-    answer = {
-        "root": root,
-        "private_root": private_root and str(private_root),
-        "files": files,
-        "bytes": sum(file["size"] for file in files),
-        "covers": covers,
-        **asdict(_compare(config, public, quiet=args.quiet)),
-    }
-    print_result(answer, *table.lines(), as_json=args.json, table=table)
-    if not args.quiet:
-        sys.stderr.write(f"The snapshot {root} has {summary_of([*public, *private])}\n")
-        print_coverage(covers)
-        mention_pythons([*public, *private])
-        if private_root is not None:
-            sys.stderr.write(f"Its private packages have the CID {private_root}\n")
-
-
-def _shown_name(file: dict[str, Any]) -> str:
-    """Return a file's name, and its project if the name hides that: it may become a private one."""
-    name, project = file["filename"], file["project"]
-    return printable(name if is_distribution_of(name, project) else f"{project}/{name}")
+# Listing snapshots
 
 
 def _list(config: Settings, args: argparse.Namespace) -> None:
@@ -437,7 +362,7 @@ def _list(config: Settings, args: argparse.Namespace) -> None:
             files = None
             # Of a snapshot that is used by its CID, the home may have only what was installed.
             with contextlib.suppress(NotInStore):
-                files = _files_in(content, root)
+                files = public_files(content, root)
             facts = {
                 "used": root in used,
                 "only": root in used and used[root].only,
@@ -459,14 +384,4 @@ def _list(config: Settings, args: argparse.Namespace) -> None:
         print_summary("No snapshot is made or used here")
 
 
-def _files_in(blocks: Blockstore, root: str) -> list[SnapshotFile]:
-    """Return the public files of the snapshot with a CID. Raises NotInStore."""
-    try:
-        return files_of(blocks, CID.parse(root))
-    except BadSnapshot as error:
-        raise NotInStore(
-            error.message, hint="name the file of a snapshot, or a node that has it: CID@URL"
-        ) from None
-
-
-_ACTIONS = {"show": _show, "use": _use, "list": _list, "remove": remove_snapshot}
+_ACTIONS = {"show": show_snapshot, "use": _use, "list": _list, "remove": remove_snapshot}

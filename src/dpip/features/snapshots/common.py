@@ -64,7 +64,13 @@ def named_snapshot(snapshot: str) -> Subscription:
 
 def format_cids(root: CID | str, private_root: CID | None) -> str:
     """Return what the user of a file compares with its maker. Only both CIDs cover all of it."""
-    return f"{root}\n{private_root} (private packages)" if private_root else str(root)
+    return f"{root}\n{private_root}" if private_root else str(root)
+
+
+def print_label_of_cids(private_root: CID | None) -> None:
+    """Say what the lines of `format_cids` are. Scripts read those, so this is not among them."""
+    label = "The CIDs of its public and of its private packages" if private_root else "Its CID"
+    sys.stderr.write(f"{label}:\n")
 
 
 def coverage_of(files: Iterable[SnapshotFile]) -> list[str]:

@@ -20,6 +20,7 @@ from dpip.base.secrets.url_secrets import hide_secrets
 from dpip.base.system.claims import FileClaim
 from dpip.base.units import counted, format_size, short_list
 from dpip.cache.exits import Recipient
+from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.cache.sharing import UpstreamSharing
 from dpip.cli import team_pins
 from dpip.cli.output import Progress, print_result
@@ -59,17 +60,19 @@ from dpip.features.snapshots.common import (
     named_snapshot,
     names_of,
     print_coverage,
+    print_label_of_cids,
     summary_of,
 )
 from dpip.features.snapshots.importing import BadSnapshot, roots_of
 from dpip.features.snapshots.pythons import find_pythons
-from dpip.features.snapshots.snapshot import PIN, SnapshotFile, blocks_of, make_snapshot, write_car
+from dpip.features.snapshots.snapshot import PIN, SnapshotFile, make_snapshot, write_car
+from dpip.features.snapshots.updates import base_in_file, base_in_store, read_update, write_update
 from dpip.features.snapshots.verdicts import IncompleteSnapshot
 from dpip.features.snapshots.wheelhouse import lay_out
 from dpip.features.snapshots.wheelhouse_folder import check_folder, write_wheelhouse
 from dpip.home import Home, prepare
 from dpip.ipfs import CID
-from dpip.ipfs.disk import ArchiveBlockstore, ContentPin
+from dpip.ipfs.disk import ContentPin
 from dpip.projects.conda import is_environment_file
 from dpip.projects.files import repository_of
 from dpip.projects.lookup import tool_of
@@ -91,6 +94,7 @@ if TYPE_CHECKING:
 
     from dpip.features.prefetch.reading.needs import InstallTask
     from dpip.features.prefetch.reading.unread import UnreadFile
+    from dpip.features.snapshots.updates import Base
     from dpip.settings import Settings
     from dpip.store.catalog.file_records import FileRecord
 
@@ -189,8 +193,10 @@ def _how_to_try_file(contents: _Contents, args: argparse.Namespace) -> Iterator[
         lines[-1] += ' UV_PROJECT_ENVIRONMENT="$trial/venv"'
     lines.append("""trap 'dpip node stop; rm -rf "$trial"' EXIT""")
     if args.since:
-        earlier = str(Path(args.since).absolute()) if is_file(args.since) else "EARLIER.car"
-        lines.append(f"{use} {shlex.quote(earlier)}")
+        if not is_file(args.since) or read_update(Path(args.since)):
+            lines.append(f"{use} EARLIER.car  # the whole snapshot, and each update since")
+        if is_file(args.since):
+            lines.append(f"{use} {shlex.quote(str(Path(args.since).absolute()))}")
     lines.append(f"{use} {shlex.quote(str(args.output.absolute()))}")
     folder = shown_path(working_directory(project.path).resolve())
     if folder.is_absolute():
@@ -224,16 +230,7 @@ def _check_file_options(args: argparse.Namespace) -> None:
 
 def _create_car(config: Settings, args: argparse.Namespace, claim: FileClaim) -> _Contents:
     _check_file_options(args)
-    known: set[bytes] = set()
-    if args.since:
-        earlier = CID.parse(named_snapshot(args.since).root)
-        if _is_file_of(args.output, args.since):
-            raise UsageError(
-                f"-o would overwrite {args.since}, without which the new file cannot be imported",
-                hint="write to another file, or leave out --since",
-            )
-        with opened(config.home) as archives:
-            known = blocks_of(ArchiveBlockstore(archives), earlier)
+    base = _read_base(config, args) if args.since else None
     contents = _gather(config, args, claim)
     public, private = _needed_files(config, contents, args)
     _refuse_twins(private)
@@ -258,7 +255,10 @@ def _create_car(config: Settings, args: argparse.Namespace, claim: FileClaim) ->
                 with_file_errors(),
                 output.OutputFile(args.output, private=bool(private) or is_restricted) as file,
             ):
-                written = write_car(snapshot, file, known, progress.show)
+                if base is None:
+                    written = write_car(snapshot, file, progress.show)
+                else:
+                    written = write_update(snapshot, base, file, progress.show)
     team_pins.share(config.home, [ContentPin(snapshot.root, PIN)], quiet=args.quiet)
     kubo.update_daemon(config, f"the snapshot {snapshot.root} is stored on this node")
     summary = f"Made a snapshot of {summary_of([*public, *private])}"
@@ -286,6 +286,8 @@ def _create_car(config: Settings, args: argparse.Namespace, claim: FileClaim) ->
         "covers": covers,
         **contents.details(),
     }
+    if not (args.quiet or args.json):
+        print_label_of_cids(snapshot.private_root)
     if args.output is None:
         print_result(answer, str(snapshot.root), as_json=args.json)
     else:
@@ -295,6 +297,22 @@ def _create_car(config: Settings, args: argparse.Namespace, claim: FileClaim) ->
     contents.print_results(args, _how_to_try_file(contents, args))
     following.serve(config, args.serve, f"dpip snapshot use {snapshot.root}")
     return contents
+
+
+def _read_base(config: Settings, args: argparse.Namespace) -> Base:
+    """Return the snapshot that --since names."""
+    root = CID.parse(named_snapshot(args.since).root)
+    if _is_file_of(args.output, args.since):
+        raise UsageError(
+            f"-o would overwrite {args.since}, without which the new file cannot be imported",
+            hint="write to another file, or leave out --since",
+        )
+    with opened(config.home) as archives, Databases(config.home) as databases:
+        stored = PrivateFiles.of(databases, archives).blocks_for_indexes(archives)
+        if not is_file(args.since):
+            return base_in_store(root, stored)
+        with with_file_errors():
+            return base_in_file(Path(args.since), stored)
 
 
 def _is_file_of(path: Path, snapshot: str) -> bool:

@@ -8,7 +8,7 @@ An index may have no path but those that its JSON pages list: `dpip snapshot sho
 approval, while a tool that uses a gateway reads the HTML pages, and can ask for any path. Its
 blocks can still carry bytes that no path leads to, as any archive can.
 
-Blocks that the file lacks may be in the home: `--since` leaves out those of an earlier snapshot.
+Blocks that the file lacks may be in the home: an update leaves out those of its base.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ import hashlib
 import shutil
 import tempfile
 import time
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -53,11 +53,13 @@ from dpip.store.catalog.tombstones import QUARANTINED
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterator
+    from typing import BinaryIO
 
     from dpip.cache.files.restricted_files import PrivateFiles
     from dpip.features.snapshots.snapshot import ShowProgress
     from dpip.ipfs import CID, Block, Blockstore
     from dpip.ipfs.disk import Archives
+    from dpip.simple.model import Project
     from dpip.store.catalog.catalog import Catalog
 
     Listed = tuple[SnapshotFile, CID, CID | None]
@@ -97,6 +99,8 @@ class VerifiedIndex:
     public: list[VerifiedFile]
     private: list[VerifiedFile]
     blocks: Blockstore
+    is_whole: bool = True
+    """False if the home has supplied blocks that the file lacks."""
 
 
 @contextlib.contextmanager
@@ -109,16 +113,14 @@ def verified(
     Raises BadSnapshot, DiskFull, HomeNotWritable, and OSError for the file.
     """
     scratch = archives.files.scratch
-    stored = private_files.blocks_for_indexes(archives)
+    from_home: set[CID] = set()
+    stored = ObservedBlockstore(
+        private_files.blocks_for_indexes(archives), lambda block: from_home.add(block.cid)
+    )
     with path.open("rb") as source, contextlib.ExitStack() as stack:
         with disk_errors(scratch):
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory("", "import-", scratch)))
-        with _blaming(path, _HEADER):
-            blocks = car.FileBlockstore(source, stored)
-        if len(blocks.roots) not in {1, 2}:
-            raise BadSnapshot(
-                f"{path} is not a snapshot: it has {len(blocks.roots)} roots", hint=""
-            )
+        blocks = file_blocks(path, source, stored)
         public, *private = (
             [
                 VerifiedFile(file, cid, metadata, inside(folder, f"{file.sha256}-{cid}"))
@@ -131,19 +133,28 @@ def verified(
             first, next(iter(second), None), public, next(iter(private), []), blocks
         )
         _unpack_all(path, index, folder, progress)
-        with _blaming(path, "a page"):
+        with blaming(path, "a page"):
             unpacked = {each.cid.multihash for each in (*index.public, *index.private)}
             for root in blocks.roots:
                 for _ in walk(blocks, root, unpacked):
                     pass
         if blocks.damage is not None:
             raise BadSnapshot(f"{path} is damaged: {blocks.damage}")
-        yield index
+        yield replace(index, is_whole=not from_home)
+
+
+def file_blocks(path: Path, source: BinaryIO, stored: Blockstore) -> car.FileBlockstore:
+    """Return the blocks of a snapshot's open file, in front of others. Raises BadSnapshot."""
+    with blaming(path, _HEADER):
+        blocks = car.FileBlockstore(source, stored)
+    if len(blocks.roots) not in {1, 2}:
+        raise BadSnapshot(f"{path} is not a snapshot: it has {len(blocks.roots)} roots", hint="")
+    return blocks
 
 
 def roots_of(path: Path) -> list[CID]:
     """Return the CIDs in the header of a CAR file, unverified. Raises BadSnapshot and OSError."""
-    with path.open("rb") as source, _blaming(path, _HEADER):
+    with path.open("rb") as source, blaming(path, _HEADER):
         roots = car.read(source).roots
     if not roots:
         raise BadSnapshot(f"{path} is not a snapshot: it has no root", hint="")
@@ -155,15 +166,34 @@ def files_of(blocks: Blockstore, root: CID) -> list[SnapshotFile]:
     return [file for file, *_ in _listed(root, blocks, root)]
 
 
+def files_on_pages(path: Path | CID, blocks: Blockstore, root: CID) -> list[SnapshotFile]:
+    """Return the files that a snapshot lists, from its directories and JSON pages alone.
+
+    An import refuses the snapshot if its other parts differ from these. Raises BadSnapshot.
+    """
+    blocks = _with_one_budget(blocks)
+    files: list[SnapshotFile] = []
+    for name, directory in _projects_among(_root_entries(path, blocks, root)):
+        with blaming(path, f"the page of {name}"):
+            page = _json_page(path, blocks, name, _entries(blocks, directory))
+        files += (
+            SnapshotFile(name, file.filename, file.sha256 or "", file.size or 0)
+            for file in page.files
+        )
+        _check_count(path, len(files))
+    return files
+
+
 @contextlib.contextmanager
-def _blaming(path: Path | CID, part: str) -> Iterator[None]:
+def blaming(path: Path | CID, part: str) -> Iterator[None]:
     """Raise BadSnapshot, with the name of the part that is being read, for bad content."""
     try:
         yield
     except NotFound:
         raise MissingBlocks(
             f"{path} is incomplete: {part} is missing",
-            hint="copy the file again; if it was made with --since, import that snapshot first",
+            hint="copy the file again. If an earlier dpip has made it with --since, it is an update"
+            " that does not name its base: import that snapshot first",
         ) from None
     except (Damaged, Unavailable, Unwritable):
         raise  # errors of the home
@@ -195,51 +225,70 @@ def _with_one_budget(blocks: Blockstore) -> BudgetedBlockstore:
 def _listed(path: Path | CID, blocks: Blockstore, root: CID) -> list[Listed]:
     """Return the files on the pages of an index, which has no others. Errors name `path`."""
     blocks = _with_one_budget(blocks)
-    with _blaming(path, "the list of projects"):
-        entries = _entries(blocks, root)
-    if PAGE not in entries:
-        raise BadSnapshot(f"{path} is not a snapshot", hint="use `dpip ipfs car import` for it")
+    entries = _root_entries(path, blocks, root)
     listed: list[Listed] = []
-    for name, cid in entries.items():
-        if is_valid_name(name) and normalize(name) == name:
-            listed += _of_project(path, blocks, name, cid)
-        if len(listed) > MAX_CARRIED_FILES:
-            message = f"{path} has more than {MAX_CARRIED_FILES:,} files"
-            raise BadSnapshot(message, hint="carry several smaller ones")
+    for name, directory in _projects_among(entries):
+        listed += _of_project(path, blocks, name, directory)
+        _check_count(path, len(listed))
     files = [file for file, *_ in listed]
-    with _blaming(path, "the list of seed packages"):
+    with blaming(path, "the list of seed packages"):
         beside = root_files(files, seeds_of(blocks, root), is_confidential=CONFIDENTIAL in entries)
     _check_names(path, "", entries, {*beside, *(file.project for file in files)})
     for name in sorted(beside.keys() & entries.keys()):
-        with _blaming(path, "a page"):
+        with blaming(path, "a page"):
             _check_content(path, name, blocks, entries[name], beside[name])
     return listed
+
+
+def _root_entries(path: Path | CID, blocks: Blockstore, root: CID) -> dict[str, CID]:
+    with blaming(path, "the list of projects"):
+        entries = _entries(blocks, root)
+    if PAGE not in entries:
+        raise BadSnapshot(f"{path} is not a snapshot", hint="use `dpip ipfs car import` for it")
+    return entries
+
+
+def _projects_among(entries: dict[str, CID]) -> Iterator[tuple[str, CID]]:
+    for name, directory in entries.items():
+        if is_valid_name(name) and normalize(name) == name:
+            yield name, directory
+
+
+def _check_count(path: Path | CID, files: int) -> None:
+    if files > MAX_CARRIED_FILES:
+        message = f"{path} has more than {MAX_CARRIED_FILES:,} files"
+        raise BadSnapshot(message, hint="carry several smaller ones")
+
+
+def _json_page(path: Path | CID, blocks: Blockstore, name: str, entries: dict[str, CID]) -> Project:
+    """Return the page among the entries of a project's directory. Call it inside `blaming`."""
+    page = decode_json_page(b"".join(unixfs.read(blocks, _entry(entries, JSON_PAGE), 0, MAX_PAGE)))
+    if page.status == QUARANTINED:
+        # It would block upstream's files too, which the list of files does not show.
+        raise _forged(path, f"the page of {name} says that the project is quarantined")
+    if page.dropped:
+        raise UpstreamInvalid("a file has an invalid hash")
+    for file in page.files:
+        if not file.sha256 or not is_safe_filename(file.filename):
+            raise UpstreamInvalid(f"{file.filename!r} has an invalid name or no SHA-256")
+        if file.url != file.filename:
+            raise _forged(path, f"the link to {file.filename} leads elsewhere")
+    return page
 
 
 def _of_project(
     path: Path | CID, blocks: Blockstore, name: str, directory: CID
 ) -> Iterator[Listed]:
-    with _blaming(path, f"the page of {name}"):
+    with blaming(path, f"the page of {name}"):
         entries = _entries(blocks, directory)
-        as_json, as_html = _entry(entries, JSON_PAGE), _entry(entries, PAGE)
-        page = decode_json_page(b"".join(unixfs.read(blocks, as_json, 0, MAX_PAGE)))
-        if page.status == QUARANTINED:
-            # It would block upstream's files too, which the list of files does not show.
-            raise _forged(path, f"the page of {name} says that the project is quarantined")
-        if page.dropped:
-            raise UpstreamInvalid("a file has an invalid hash")
-        for file in page.files:
-            if not file.sha256 or not is_safe_filename(file.filename):
-                raise UpstreamInvalid(f"{file.filename!r} has an invalid name or no SHA-256")
-            if file.url != file.filename:
-                raise _forged(path, f"the link to {file.filename} leads elsewhere")
+        page, as_html = _json_page(path, blocks, name, entries), _entry(entries, PAGE)
         # By bytes and not by links, because each tool finds other links in odd HTML.
         _check_content(path, f"{name}/{PAGE}", blocks, as_html, encode_html_page(page))
     names = {file.filename for file in page.files}
     names |= {f"{each}.metadata" for each in names if each.endswith(".whl")}
     _check_names(path, f"{name}/", entries, {PAGE, JSON_PAGE, *names})
     for file in page.files:
-        with _blaming(path, file.filename):
+        with blaming(path, file.filename):
             cid, sha256 = _entry(entries, file.filename), file.sha256 or ""
             listed = SnapshotFile(name, file.filename, sha256, unixfs.size(blocks, cid))
             if (metadata := entries.get(f"{file.filename}.metadata")) is not None:
@@ -295,7 +344,7 @@ def _unpack_all(path: Path, index: VerifiedIndex, folder: Path, progress: ShowPr
     blocks = _with_one_budget(index.blocks)
     for each in everything:
         digest = hashlib.sha256()
-        with _blaming(path, each.file.filename), each.path.open("wb") as target:
+        with blaming(path, each.file.filename), each.path.open("wb") as target:
             for piece in unixfs.read(blocks, each.cid):
                 blocks.budget.earn(len(piece))
                 digest.update(piece)
@@ -308,7 +357,7 @@ def _unpack_all(path: Path, index: VerifiedIndex, folder: Path, progress: ShowPr
         if each.metadata is not None:
             own = read_metadata(each.path, each.file.filename)
             name = f"{each.file.project}/{each.file.filename}.metadata"
-            with _blaming(path, name):
+            with blaming(path, name):
                 _check_content(path, name, blocks, each.metadata, own)
             blocks.budget.earn(len(own))
 

@@ -17,6 +17,7 @@ root. The blocks of that index never enter the block store, from which peers and
 
 from __future__ import annotations
 
+import contextlib
 import hashlib
 from dataclasses import dataclass, field
 from itertools import groupby
@@ -31,13 +32,12 @@ from dpip.ipfs.errors import NoLink, NotFound
 from dpip.ipfs.unixfs import Directory, walk
 from dpip.simple.archive_metadata import read_metadata, requires_python
 from dpip.simple.model import File, Project, versions_of
-from dpip.store.archives.content_store import NotInStore
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Collection, Iterator, Mapping
+    from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
     from typing import BinaryIO
 
-    from dpip.ipfs import CID, Blockstore, WritableBlockstore
+    from dpip.ipfs import CID, Block, Blockstore, WritableBlockstore
     from dpip.ipfs.disk import Archives
 
     ShowProgress = Callable[[int, int], object]
@@ -164,39 +164,44 @@ def _listed(archives: Archives, file: SnapshotFile) -> tuple[File, tree.Publishe
     return entry, tree.PublishedFile(cid, tsize(archives, archive, cid), beside)
 
 
-def blocks_of(store: Blockstore, root: CID) -> set[bytes]:
-    """Return the multihashes of an earlier snapshot, without reading its archives.
+def cids_below(store: Blockstore, root: CID, known: Collection[bytes] = ()) -> Iterator[CID]:
+    """Yield the CIDs of a DAG once each, except `known` ones and those below them.
 
-    Raises NotInStore.
+    No archive is read. A node that the store lacks is yielded without what it links to.
     """
-    try:
-        return {cid.multihash for cid in _cids(store, root, set())}
-    except NotFound:
-        raise NotInStore(
-            f"the snapshot {root} is not stored on this node",
-            hint="import it with `dpip snapshot use FILE.car`, or leave out --since",
-        ) from None
-
-
-def _cids(store: Blockstore, root: CID, known: Collection[bytes]) -> Iterator[CID]:
-    """Yield the CIDs of a DAG once each, except `known` ones and those below them."""
     seen, stack = set(known), [root]
     while stack:
         if (cid := stack.pop()).multihash not in seen:
             seen.add(cid.multihash)
             yield cid
-            stack += () if cid.codec == RAW else unixfs.children(cid, unixfs.get(store, cid))
+            with contextlib.suppress(NotFound):
+                stack += () if cid.codec == RAW else unixfs.children(cid, unixfs.get(store, cid))
 
 
 def write_car(
-    snapshot: Snapshot, file: BinaryIO, known: Collection[bytes], progress: ShowProgress
+    snapshot: Snapshot,
+    file: BinaryIO,
+    progress: ShowProgress,
+    known: Collection[bytes] = (),
+    appendix: Iterable[Block] = (),
 ) -> int:
-    """Write a snapshot without the `known` blocks; return the number of bytes written."""
+    """Write a snapshot without the `known` blocks; return the number of bytes written.
+
+    The blocks in `appendix` follow, unless they are written already.
+    """
     store, seen = snapshot.blocks, set(known)
-    total = sum(store.size(cid) for root in snapshot.roots for cid in _cids(store, root, known))
-    blocks = (block for root in snapshot.roots for block in walk(store, root, seen))
+    total = sum(
+        store.size(cid) for root in snapshot.roots for cid in cids_below(store, root, known)
+    )
+
+    def blocks() -> Iterator[Block]:
+        for root in snapshot.roots:
+            yield from walk(store, root, seen)
+        in_file = seen.difference(known)
+        yield from (block for block in appendix if block.cid.multihash not in in_file)
+
     written = 0
-    for piece in car.write(snapshot.roots, blocks):
+    for piece in car.write(snapshot.roots, blocks()):
         file.write(piece)
         written += len(piece)
         progress(total, min(written, total))

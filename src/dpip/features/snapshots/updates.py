@@ -1,0 +1,170 @@
+"""Updates: files with a snapshot that leave out the blocks of an earlier one, their *base*.
+
+An update has the roots of the whole snapshot, and so the same CIDs. Its private packages are always
+complete, because the block store of the closed machine has none of theirs.
+
+So that an update can be reviewed, and be the next base, without its own base, it ends with:
+
+- the *outlines* of both snapshots: their directories and JSON pages, which list all files;
+- a block of JSON, `{"base": [CID, ...]}`, with the roots of the base.
+
+No root links to that block, so it could name any base. But each outline is verified by its root, so
+the changes between the two CIDs that a reviewer sees are the true ones.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+import msgspec
+
+from dpip.features.snapshots.importing import (
+    BadSnapshot,
+    MissingBlocks,
+    blaming,
+    file_blocks,
+    files_on_pages,
+)
+from dpip.features.snapshots.snapshot import cids_below, write_car
+from dpip.ipfs import CID, Block, MemoryBlockstore, ObservedBlockstore, car
+from dpip.store.archives.content_store import NotInStore
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from pathlib import Path
+    from typing import BinaryIO
+
+    from dpip.features.snapshots.snapshot import ShowProgress, Snapshot, SnapshotFile
+    from dpip.ipfs import Blockstore
+
+_JSON = 0x0200
+"""The multicodec of the last block. No block of a snapshot itself has it."""
+
+
+class _LastBlock(msgspec.Struct):
+    base: list[str]
+
+
+@dataclass(frozen=True, slots=True)
+class Base:
+    """What writing an update needs of the earlier snapshot."""
+
+    outlines: dict[CID, list[Block]]
+    """By root: the public one, and that of the private packages if they are known."""
+    known: set[bytes]
+    """The multihashes of blocks that a machine with its public packages has."""
+
+
+@dataclass(frozen=True, slots=True)
+class Listing:
+    """The CIDs of a snapshot, and the files that its pages list."""
+
+    root: CID
+    private_root: CID | None
+    public: Sequence[SnapshotFile]
+    private: Sequence[SnapshotFile]
+
+    def rows(self) -> list[tuple[SnapshotFile, bool]]:
+        """Return each file and whether it is private, the public ones first."""
+        public = [(file, False) for file in sorted(self.public)]
+        return public + [(file, True) for file in sorted(self.private)]
+
+    def rows_not_in(self, other: Listing) -> list[tuple[SnapshotFile, bool]]:
+        """Return those of `rows` that another snapshot lacks."""
+        others = set(other.rows())
+        return [row for row in self.rows() if row not in others]
+
+
+@dataclass(frozen=True, slots=True)
+class Update:
+    """What the file of an update says about its snapshot and its base."""
+
+    snapshot: Listing
+    base: Listing
+
+
+def base_in_file(path: Path, stored: Blockstore) -> Base:
+    """Return the snapshot in a file as a base. Raises BadSnapshot and OSError.
+
+    The `stored` blocks are needed only for an update that has no outline. For any other, they may
+    show more of what the closed machine has, which makes the next update smaller.
+    """
+    with path.open("rb") as source:
+        blocks = file_blocks(path, source, stored)
+        try:
+            return _read_base(path, blocks, [root.to_v1() for root in blocks.roots])
+        except MissingBlocks as error:
+            raise MissingBlocks(
+                error.message,
+                hint="an update that an earlier dpip has written does not list all its packages:"
+                " give --since a snapshot that the closed machine still has whole, or leave it out",
+            ) from None
+
+
+def base_in_store(root: CID, stored: Blockstore) -> Base:
+    """Return the public packages of a stored snapshot as a base. Raises NotInStore."""
+    try:
+        return _read_base(root, stored, [root])
+    except MissingBlocks:
+        raise NotInStore(
+            f"the snapshot {root} is not stored on this node",
+            hint="give --since its file, or leave it out",
+        ) from None
+
+
+def _read_base(name: Path | CID, blocks: Blockstore, roots: Sequence[CID]) -> Base:
+    outlines = {root: _outline(name, blocks, root) for root in roots}
+    with blaming(name, "a package"):
+        return Base(outlines, {cid.multihash for cid in cids_below(blocks, roots[0])})
+
+
+def _outline(name: Path | CID, blocks: Blockstore, root: CID) -> list[Block]:
+    read: list[Block] = []
+    files_on_pages(name, ObservedBlockstore(blocks, read.append), root)
+    return read
+
+
+def write_update(snapshot: Snapshot, base: Base, file: BinaryIO, progress: ShowProgress) -> int:
+    """Write a snapshot without the blocks of its base; return the number of bytes written."""
+    # A file without private packages is not kept secret, so it must not have their names either.
+    base_roots = list(base.outlines)[: len(snapshot.roots)]
+    outlines = [_outline(root, snapshot.blocks, root) for root in snapshot.roots]
+    outlines += [base.outlines[root] for root in base_roots]
+    appendix = {block.cid: block for outline in outlines for block in outline}
+    data = msgspec.json.encode(_LastBlock([str(root) for root in base_roots]))
+    last = Block(CID.of(data, _JSON), data)
+    return write_car(snapshot, file, progress, base.known, [*appendix.values(), last])
+
+
+def read_update(path: Path) -> Update | None:
+    """Return what a file says of itself; None if it names no base. Raises BadSnapshot, OSError."""
+    with path.open("rb") as source:
+        blocks = file_blocks(path, source, MemoryBlockstore())
+        if blocks.last is None or blocks.last.codec != _JSON:
+            return None
+        with blaming(path, "the name of its base"):
+            try:
+                named = msgspec.json.decode(blocks.get(blocks.last), type=_LastBlock).base
+            except (msgspec.DecodeError, ValueError, RecursionError):
+                named = []
+            if len(named) not in {1, 2}:
+                raise BadSnapshot(f"{path} is damaged: the name of its base is invalid")
+            base_roots = [CID.parse(text) for text in named]
+        return Update(_listing(path, blocks, blocks.roots), _listing(path, blocks, base_roots))
+
+
+def _listing(path: Path, blocks: Blockstore, roots: Sequence[CID]) -> Listing:
+    root = roots[0].to_v1()
+    public = files_on_pages(path, blocks, root)
+    if len(roots) == 1:
+        return Listing(root, None, public, [])
+    private_root = roots[1].to_v1()
+    return Listing(root, private_root, public, files_on_pages(path, blocks, private_root))
+
+
+def check_blocks(path: Path) -> None:
+    """Check each block of a file against its CID. Raises BadSnapshot and OSError."""
+    with path.open("rb") as source, blaming(path, "a block"):
+        for _ in car.read(source):
+            pass
