@@ -132,7 +132,7 @@ def test_without_a_running_node_a_private_name_is_asked_for_nowhere(
     for argv in ([], ["--offline"]):
         refused = dpip("resolve", "corp-tool", *argv, DPIP_PORT="0", **environ)
         assert (refused.returncode, refused.stdout) == (1, "")
-        assert "because it has a route" in refused.stderr
+        assert "is a private name here" in refused.stderr
     found = dpip("resolve", "public", DPIP_PORT="0", **environ)
     assert found.stdout.startswith("public==0.9"), found.stderr
     assert asked_for(upstream, "corp") == []

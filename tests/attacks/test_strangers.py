@@ -168,7 +168,7 @@ def test_status_says_what_strangers_may_use(tmp_path: Path) -> None:
     with node(tmp_path, "--host", "0.0.0.0", **SERVER):
         command(tmp_path, "index", "publish")
         assert (
-            "strangers: may use web-page, metrics,"
+            "strangers: other machines get without a token: web-page, metrics,"
             " ipfs-gateway (opened by dpip index publish);"
             " clients in 192.0.2.0/24 may also read private packages"
         ) in command(tmp_path, "status").splitlines()

@@ -9,7 +9,7 @@ from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
 from tests.lib.uploading import token, upload
 from tests.lib.waiting import until
-from tests.lib.wheels import wheel
+from tests.lib.wheels import wheel, wheel_bytes
 from tests.node.seeded import download
 
 from dpip.simple.names import project_from_filename
@@ -106,7 +106,7 @@ def test_a_member_is_told_where_files_come_from(team):
             assert alice.ask(f"/files/{archive.sha256}/{archive.filename}").status == 200
             shown = page(alice, f"/project/{name}/")
             assert f"From {origin}" in shown
-            assert (">pip install" in shown, "TOKEN" in shown) == (True, False)
+            assert (">dpip install" in shown, "TOKEN" in shown) == (True, False)
     assert "from upstream" not in page(alice, "/").partition("Recently stored")[2]
     assert server.url in page(alice, "/network").partition("Team server")[2]
 
@@ -198,3 +198,67 @@ def test_a_project_without_a_release_is_in_no_list(running_node, index):
         assert "/project/acme" not in page(running_node, path), path
     for name in ("acme-tool", "acme-empty"):
         assert running_node.ask(f"/project/{name}/").status == 404
+
+
+def test_a_member_gets_commands_that_need_no_setup(team):
+    import_archives(team.nodes["server"].home, wheel("acme-tool", "1.0"))
+    alice = team.nodes["alice"]
+    until(lambda: alice.ask("/simple/acme-tool/").status == 200)
+    shown = page(alice, "/project/acme-tool/") + page(alice, "/")
+    installs = [text for text in re.findall(r"<pre>(.*)</pre>", shown) if " install " in text]
+    installs += re.findall(r"<pre>(.*uv add.*)</pre>", shown)
+    assert [text.split()[0] for text in installs if "RUN" not in text] == ["dpip"] * 3
+
+
+def test_a_private_download_is_not_counted_as_upstreams(team):
+    server, alice = team.nodes["server"], team.nodes["alice"]
+    import_archives(server.home, tool := wheel("acme-tool", "1.0", size=50_000))
+    until(lambda: alice.ask("/simple/acme-tool/").status == 200)
+    assert alice.ask(f"/files/{tool.sha256}/{tool.filename}").status == 200
+    assert "Upstream sent 0 " in page(alice, "/")
+    team.run("alice", "team")
+    savings = team.json("server", "team")["savings"]
+    assert (savings["upstream_bytes"], savings["saved_bytes"]) == (0, len(tool.content))
+
+
+def test_a_member_is_listed_before_its_node_starts(team):
+    invitation = team.run("server", "invite", "bob", "--url", team.nodes["server"].url)
+    team.run("bob", "join", invitation, "--no-setup")
+    members = team.json("server", "team")["members"]
+    assert [one["has_current_rules"] for one in members if one["invitation"] == "bob"] == [True]
+
+
+def test_a_release_whose_only_file_is_blocked_has_the_tag(running_node, index):
+    index.add("lamp", LAMP)
+    download(running_node, index, "lamp")
+    command(running_node, "block", LAMP.sha256, "--why", "steals")
+    for path in ("/search", "/"):
+        assert page(running_node, path).count(">blocked<") == 1, path
+
+
+def test_a_blocked_project_that_was_never_fetched_is_called_blocked(running_node):
+    command(running_node, "block", "worm", "--why", "bites")
+    shown = page(running_node, "/project/worm/")
+    assert ("<h1>Blocked</h1>" in shown, "bites" in shown) == (True, True)
+    assert "<h1>Not found</h1>" in page(running_node, "/project/lamp/")
+
+
+def test_a_refused_login_is_not_called_silence(running_node, index):
+    index.switches.status = 401
+    running_node.ask("/simple/lamp/")
+    assert "The upstream index refuses this node." in page(running_node, "/")
+
+
+def test_the_recipe_for_a_mirror_has_the_nodes_index(running_node):
+    assert "dpip config set --home ~/mirror index_url " in page(running_node, "/mirror")
+
+
+def test_a_long_readme_ends_with_a_word_and_a_note(running_node, index):
+    metadata = b"Metadata-Version: 2.1\nName: lamp\nVersion: 1.0\n"
+    metadata += b"Description-Content-Type: text/plain\n\n" + b"lampshade " * 30_000
+    content = wheel_bytes("lamp-1.0", metadata, {})
+    index.add("lamp", replace(LAMP, content=content, metadata=metadata))
+    download(running_node, index, "lamp")
+    shown = page(running_node, "/project/lamp/")
+    assert re.search(r" lampshade\s*</pre>", shown)
+    assert "shows only its beginning" in shown

@@ -316,6 +316,15 @@ def test_a_tag_in_a_sentence_loses_no_text(sentence: str) -> None:
     assert "The end." in page
 
 
+def test_steps_keep_their_numbers_and_images_their_text() -> None:
+    text = '1. One\n\n```\ncode\n```\n\n2. ![A <b> & "plot"](https://a.example/plot.png)\n'
+    page = to_html(text + '\n<img src="x" alt="<script>alert(1)</script>">', "text/markdown")
+    assert '<ol start="2">' in page
+    assert '&amp; "plot"' in page
+    assert not re.search("<img|<script|a.example", page)
+    assert "A plot" in to_html(".. image:: plot.png\n   :alt: A plot\n", "text/x-rst")
+
+
 @pytest.mark.parametrize("start", ['<div align="center>', "<?php echo 1", "<![CDATA[", "<!DOCTYPE"])
 def test_a_quote_or_declaration_that_is_not_closed_takes_no_text(start: str) -> None:
     assert "The end." in to_html(f"{start}\n\nThe end.\n", "text/markdown")

@@ -177,6 +177,8 @@ def hide_urls(text: str, public_hosts: Container[str] = ()) -> str:
         text = text[: unknown_host.end()]
     # A message may quote a request.
     text = re.sub(_URL, hidden, text)[: 2 * _LONGEST_FOR_OTHERS]
+    # As in "the team server URL cannot be reached", which is clear without it.
+    text = text.replace("server [hidden URL]", "server")
     for host in hosts - {"", "["}:
         if host in text:
             text = re.sub(rf"(?<!\w){re.escape(host)}(?!\w)", "[hidden host]", text)

@@ -28,6 +28,7 @@ import enum
 import logging
 import os
 import shutil
+from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any
@@ -95,7 +96,8 @@ class Downloader:
     """Downloads files into the archives and the catalog.
 
     `sources` are asked in order. `now` returns seconds since the epoch. `traffic` counts where
-    files came from. `private_files` marks those that are not for everybody.
+    files came from. `private_files` marks those that are not for everybody. `is_of_team` says
+    whether a project has the team server as its source.
     """
 
     def __init__(
@@ -109,7 +111,9 @@ class Downloader:
         timeouts: Timeouts,
         traffic: Traffic | None = None,
         private_files: PrivateFiles | None = None,
+        is_of_team: Callable[[str], bool] = lambda _: False,
     ) -> None:
+        self._is_of_team = is_of_team
         self._sources = sources
         self._archives = archives
         self._has_bucket = isinstance(archives, SharedArchiveStore)
@@ -361,6 +365,9 @@ class Downloader:
             for reader in readers:
                 used = None if stored is None else sizes[reader.name]
                 await reader.close(used)
+        if self._is_of_team(request.record.project):
+            # The URL of such a file is the team server's, and nothing has come from upstream.
+            sizes = Counter(team=sizes.total())
         self._traffic.count_download(sizes, transfer.miss_reason, self._now())
         _log_sources(request, transfer)
         return stored

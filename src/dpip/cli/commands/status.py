@@ -220,7 +220,7 @@ def _stranger_field(
         f"{name} (opened by {opened_by})" if opened_by else name
         for name, opened_by in access["may_use"].items()
     ]
-    text = f"may use {', '.join(names) or 'nothing'}"
+    text = f"other machines get without a token: {', '.join(names) or 'nothing'}"
     if networks := access["reader_networks"]:
         text += f"; clients in {', '.join(networks)} may also read private packages"
     # A node with nothing but a port for peers has no web page, and no clients to explain.

@@ -61,7 +61,7 @@ from dpip.features.team.client import (
     TeamUnreachable,
     require_online,
 )
-from dpip.features.team.membership import ask_for_rules, keep_rules
+from dpip.features.team.membership import ask_for_rules, keep_rules, machine_name
 from dpip.features.team.protocol import AskRules, RulesAnswer, index_id
 from dpip.features.team.status import VARIABLE, overridden_lines, still_holding
 from dpip.features.team.stored_rules import Teams, leave_team, log_joining
@@ -510,6 +510,11 @@ async def _ask_rules(invitation: Invitation, loaded: Settings) -> RulesAnswer:
             teams = Teams(stack.enter_context(Databases(loaded.home)).state)
         async with aclosing(TeamClient(invitation, loaded)) as client:
             answer = await ask_for_rules(client, AskRules(), teams)
+            if isinstance(answer, RulesAnswer):
+                # The server lists the machine from now on, although its node may not start soon.
+                with suppress(TeamError):
+                    serial = answer.serial
+                    await client.ask(AskRules(serial, machine_name(loaded), stored=serial))
     if not isinstance(answer, RulesAnswer):
         raise TeamError(f"the team server {invitation.url} has sent no rules")
     return answer

@@ -24,7 +24,6 @@ from dpip.base.system.session import has_browser
 from dpip.base.times import moment
 from dpip.cli.arguments import add_json
 from dpip.cli.output import print_result, print_secret
-from dpip.cli.streams import print_summary
 from dpip.cli.text import printable
 from dpip.client.node import changes
 from dpip.client.node.servers import on_the_server
@@ -112,7 +111,7 @@ def _yank(args: argparse.Namespace, loaded: Settings) -> None:
         print_result(msgspec.to_builtins(result), as_json=True)
     elif result.changed:
         names = printable(", ".join(result.changed))
-        print_summary(f"{'Unyanked' if is_undone else 'Yanked'} {names}")
+        sys.stderr.write(f"{'Unyanked' if is_undone else 'Yanked'} {names}\n")
     else:
         state = "not yanked" if is_undone else "already yanked"
         sys.stderr.write(f"Nothing has changed: {request.subject} is {state}\n")

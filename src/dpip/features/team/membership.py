@@ -160,7 +160,7 @@ class Membership:
         self._report = report
         self._timeouts = client.settings.timeouts
         self._copies = copies
-        self._machine = _machine(client.settings)
+        self._machine = machine_name(client.settings)
         self._client = client
         self._teams = teams
         self._apply = apply
@@ -345,7 +345,7 @@ class Membership:
             raise TeamError(message, hint=error.hint) from None
 
 
-def _machine(settings: Settings) -> str:
+def machine_name(settings: Settings) -> str:
     """Return by what a member is known to its team. Several homes may be on one machine."""
     name = f"{socket.gethostname()} #{sha256(os.fsencode(settings.home)).hexdigest()[:4]}"
     return JOB_PREFIX + name if is_ci_job() else name

@@ -51,7 +51,7 @@ class AskKey(msgspec.Struct, tag=True):
 class AskRules(msgspec.Struct, tag=True):
     """Gets `RulesAnswer`, or if their serial is `known`, `CopiesWanted` or `Nothing`.
 
-    A member's node names its `machine` and adds a `report`, for `who-has` and `dpip team`.
+    A member names its `machine`, and its node adds a `report`, for `who-has` and `dpip team`.
     `stored` is the serial of the rules that the member has on disk, even if they are not in force.
     With `offers_receipt`, the answer is `ReceiptWanted` if the node does not know that serial.
     """

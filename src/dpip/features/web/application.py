@@ -21,6 +21,7 @@ from dpip.base.handlers.requests import base_path, header
 from dpip.base.secrets.url_secrets import hide_urls
 from dpip.features.web.display import FILTERS
 from dpip.features.web.search import Query
+from dpip.features.web.views import ProjectBlocked
 from dpip.features.web.visitors import SignInRequired, identify
 from dpip.simple.names import version_in
 from dpip.simple.repository import FileNotFound, status_of
@@ -108,7 +109,8 @@ class WebPages:
                 raise
             if path == ["sign-in"]:
                 status, headers = 401, headers | {"www-authenticate": 'Basic realm="dpip"'}
-            view = "error", {"error": error, "status": status}
+            is_blocked = isinstance(error, ProjectBlocked)
+            view = "error", {"error": error, "status": status, "is_blocked": is_blocked}
             html = await self._render(request, visitor, view)
         return self._response(request, status, headers, html.encode())
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import faulthandler
 import re
 import sys
-from html import escape
+from html import escape, unescape
 from typing import TYPE_CHECKING
 
 import nh3
@@ -50,7 +50,7 @@ _DOCUTILS = {
 
 
 def to_html(text: str, content_type: str) -> str:
-    """Return HTML without scripts, styles, forms, images, and links relative to the node."""
+    """Return HTML without scripts, styles, forms and relative links; of an image, its text."""
     text = text.removeprefix("\ufeff")
     if content_type == "text/markdown":
         from markdown_it import MarkdownIt  # noqa: PLC0415 - slow
@@ -61,8 +61,11 @@ def to_html(text: str, content_type: str) -> str:
         html = markdown.render(text, {"closed": set(re.findall(r"</([\w-]+)", text.lower()))})
     else:
         html = _of_restructured_text(text)
-    # Badges leave empty links behind, and the page has headings of its own above these.
-    html = re.sub(r"<a [^<>]*>\s*</a>", "", _clean(html[:MAX_HTML]))
+    html = _clean(html[:MAX_HTML], with_images=True)
+    # The cleaner has left no other attribute, and has escaped the quotes in this one.
+    html = re.sub(r'<img alt="([^"]*)">', lambda image: escape(unescape(image[1])), html)
+    # Badges without a text leave empty links behind, and the page has headings above these.
+    html = re.sub(r"<a [^<>]*>\s*</a>", "", _clean(html))
     html = re.sub(r"<(/?)h([1-6])>", lambda tag: f"<{tag[1]}h{min(int(tag[2]) + 2, 6)}>", html)
     return _clean(html)
 
@@ -75,6 +78,8 @@ def _of_restructured_text(text: str) -> str:
     for message in list(tree.findall(nodes.system_message)):
         if message["type"] in {"ERROR", "SEVERE"}:
             message.parent.replace(message, list(message.findall(nodes.literal_block)))
+    for image in tree.findall(nodes.image):
+        image.setdefault("alt", "")  # Otherwise its URL becomes its text.
     parts = core.publish_parts(
         tree,
         source_class=io.DocTreeInput,
@@ -112,12 +117,18 @@ def _block_of_tags(
     return html if _END in _clean(html + _END) else f"<pre>{escape(block)}</pre>"
 
 
-def _clean(html: str) -> str:
+def _clean(html: str, *, with_images: bool = False) -> str:
     cleaned = nh3.clean(
         html,
-        tags=_TAGS,
+        tags=_TAGS | {"img"} if with_images else _TAGS,
         clean_content_tags=_WITH_CONTENT,
-        attributes={"*": set(), "a": {"href"}, "td": {"colspan", "rowspan"}},
+        attributes={
+            "*": set(),
+            "a": {"href"},
+            "img": {"alt"},
+            "ol": {"start"},
+            "td": {"colspan", "rowspan"},
+        },
         attribute_filter=_absolute_links,
         set_tag_attribute_values={"table": {"tabindex": "0"}},
         link_rel="nofollow noopener noreferrer",

@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from dpip.store.stores import Stores
 
 MAX_METADATA = 256 * 1024
+"""Bytes of a release's metadata that are read. Most of them are its README."""
 MAX_ITEMS = 300
 """Files and requirements that are shown for a release."""
 MAX_SDIST = 8 * 2**20
@@ -80,6 +81,7 @@ class ReleaseView:
     metadata_key: str
     """The key of the file that `metadata` describes; empty if there is none."""
     needs: list[DependencyRow]
+    is_readme_cut: bool
 
     @property
     def is_empty(self) -> bool:
@@ -172,7 +174,12 @@ class ReleaseReader:
         ]
         described = [file for file in files if self._may_describe(record.source, file_key(file))]
         metadata_key, body = self._metadata(described)
-        metadata = parse_metadata(body[:MAX_METADATA].decode(errors="replace").encode())
+        is_cut = len(body) > MAX_METADATA
+        if is_cut:
+            # At the end of a word, if there is one.
+            end = max(body.rfind(space, 0, MAX_METADATA) for space in (b" ", b"\n"))
+            body = body[: end if end > 0 else MAX_METADATA]
+        metadata = parse_metadata(body.decode(errors="replace").encode())
         return ReleaseView(
             name=project_of(name),
             source=record.source,
@@ -183,6 +190,7 @@ class ReleaseReader:
             metadata=metadata,
             metadata_key=metadata_key,
             needs=list(_needs(metadata)),
+            is_readme_cut=is_cut,
         )
 
     def publishers(self, release: ReleaseView) -> dict[str, str]:
@@ -233,11 +241,12 @@ def all_versions(releases: Iterable[ReleaseView]) -> list[VersionRow]:
 
 def _unpack(file: File, archive: StoredArchive) -> bytes | None:
     """Return the start of an archive's metadata, or None. Raises if it cannot be read now."""
+    # One more byte shows that there is more.
     with suppress(NotAWheel, NotAnSdist):
         if file.is_wheel:
-            return read_wheel_metadata(file.filename, archive)[:MAX_METADATA]
+            return read_wheel_metadata(file.filename, archive)[: MAX_METADATA + 1]
         if archive.size <= MAX_SDIST:
-            return read_pkg_info(archive)[:MAX_METADATA]
+            return read_pkg_info(archive)[: MAX_METADATA + 1]
     return None
 
 

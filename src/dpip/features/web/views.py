@@ -30,7 +30,7 @@ from dpip.features.web.readme import ReadmeRenderer
 from dpip.features.web.releases import ReleaseReader, all_versions
 from dpip.features.web.search import Query, SearchIndex
 from dpip.features.web.visitors import may_describe
-from dpip.simple.names import normalize
+from dpip.simple.names import normalize, version_in
 from dpip.simple.repository import FileNotFound, ProjectNotFound
 from dpip.simple.routing import project_of, uploads_of
 
@@ -58,6 +58,10 @@ MAX_ROWS = 500
 """Members, or rules of one kind, on the page about the team; also the rows of "Required by"."""
 COUNT_INTERVAL_FACTOR = 50
 """Counting a mirror's files scans the catalog; the result is kept this many times as long."""
+
+
+class ProjectBlocked(ProjectNotFound):
+    """The node does not have a project or a release, and would not fetch it."""
 
 
 class Views:
@@ -162,6 +166,10 @@ class Views:
         found = [await self.run(self._releases.read, page, version) for page in pages]
         release = next((each for each in found if each and not each.is_empty), None)
         if release is None:
+            # Only readers: for others, a private name must look like any that is not stored.
+            rules = await self.run(self._guard.guard.rules, name) if visitor.is_reader else None
+            if rules is not None and (notice := rules.block(version)) is not None:
+                raise ProjectBlocked(notice.message, hint=notice.hint)
             lacks = "does not have" if visitor.is_reader else "has no public package"
             raise ProjectNotFound(
                 f"this node {lacks} {name} {version}"[:200].strip(),
@@ -213,8 +221,17 @@ class Views:
 
     def _blocked(self, results: Iterable[SearchResult]) -> set[str]:
         """Return the projects that are blocked whole, or in the version that a list shows."""
-        rules = self._guard.guard.rules
-        return {each.name for each in results if rules(each.name).block(each.version)}
+        return {result.name for result in results if self._is_blocked(result)}
+
+    def _is_blocked(self, result: SearchResult) -> bool:
+        rules, version = self._guard.guard.rules(result.name), result.version
+        if rules.block(version):
+            return True
+        # Only if one of its files is blocked is it worth reading the project's page.
+        if not rules.block(version, sha256=result.metadata_key):
+            return False
+        files = (x for x in self._catalog.files(result.name) if version_in(x.filename) == version)
+        return all(rules.block(version, file.filename, file.sha256 or "") for file in files)
 
     def _address(self, url: str, visitor: Visitor) -> dict[str, Any]:
         """Return the node's URL, and what tools need for it."""
@@ -262,7 +279,11 @@ class Views:
     async def mirror(self, visitor: Visitor) -> View:
         """Show how complete the mirror is, and what fails."""
         visitor.require_reader()
-        return "mirror", await self.run(self._mirror)
+        upstream = ""
+        if self._core.settings.index_url:
+            # The URL may have a token in its path.
+            upstream = self._core.index.upstream.url if visitor.is_owner else "INDEX-URL"
+        return "mirror", {"upstream": upstream, **await self.run(self._mirror)}
 
     async def _update_index(self) -> bool:
         """Return whether the search index is current. If that takes long, the work goes on."""

@@ -31,6 +31,7 @@ from dpip.base.system.files import NO_SPACE
 from dpip.base.units import format_duration
 from dpip.ipfs.disk import SharedArchiveStore
 from dpip.node.health.forgotten_database import ForgottenDatabase
+from dpip.simple.repository import AccessDenied
 from dpip.store.archives.uploads import ObjectStoreUnavailable
 from dpip.store.checks.problems import DAMAGE, Problem, problems_of_home, status_of
 from dpip.store.state.postgres.model import DatabaseIncomplete
@@ -211,9 +212,10 @@ class KnownProblems:
         health = self._index.upstream.health
         if (failure := health.failure) is None or self._settings.offline or health.is_absent:
             return None
+        is_refused = isinstance(failure, AccessDenied)
         return Problem(
             "upstream",
-            "The upstream index does not answer.",
+            f"The upstream index {'refuses this node' if is_refused else 'does not answer'}.",
             failure.hint
             or "Check the network and the setting index_url. Stored packages are served meanwhile.",
             failure.message,

@@ -26,7 +26,7 @@ from dpip.ipc.relay_protocol import COMMAND_ID
 from dpip.node.interfaces.explainer import UNAVAILABLE, UNKNOWN, Explainer, Refusal
 from dpip.node.monitoring.missing import describe_missing
 from dpip.simple.names import normalize, project_from_filename
-from dpip.simple.repository import ProjectNotFound
+from dpip.simple.repository import AccessDenied, ProjectNotFound
 from dpip.simple.server import project_of_placeholder
 
 if TYPE_CHECKING:
@@ -377,18 +377,23 @@ class Refusals:
             source = index.named_sources.get(index.routes().source_of(name))
             # A source that projects name as their index is no surprise, and explains itself.
             if refusal.is_missing and not (source and source.url):
+                if source is not None:
+                    message = (
+                        f"{name} is a private name here, so PyPI is not asked for it, and"
+                        " no upload or snapshot has what is wanted"
+                    )
+                    return Refusal(name, refusal.error, message, "see `dpip private list`")
                 message = f"{name} does not come from PyPI, because it has a route"
                 return Refusal(name, refusal.error, message, "see `dpip rules route list`")
         elif refusal.error in UNKNOWN and (rule := await self._excluded(name)) is not None:
             return rule
         elif refusal.error in UNAVAILABLE and (failure := index.upstream.health.failure):
-            message = f"The upstream index does not answer. {failure.message}"
+            fault = "refuses this node" if isinstance(failure, AccessDenied) else "does not answer"
+            message = f"The upstream index {fault}. {failure.message}"
             if failure.project != name:
                 # The last request that failed was for another project, whose URL would mislead.
                 cause = failure.cause or failure.message
-                message = (
-                    f"Cannot get {name}. The upstream index does not answer. Last error: {cause}"
-                )
+                message = f"Cannot get {name}. The upstream index {fault}. Last error: {cause}"
             refusal = replace(refusal, message=message[:LONGEST_TEXT])
         for explainer in self._explainers:
             refusal = explainer.improve(refusal)

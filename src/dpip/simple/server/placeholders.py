@@ -122,7 +122,9 @@ async def answer_for_placeholder(pages: PageSource, name: str, path: str) -> Res
             raise ReleaseWithheld(reason)
         # pip would take square brackets for markup.
         reason = reason.replace("[", "(").replace("]", ")")
-        metadata = f"Metadata-Version: 2.1\nName: {reason}\nVersion: {version}\n"
+        # pip's sentence is: "has inconsistent Name: expected 'six', but metadata has '…'".
+        notice = f"a notice from dpip in place of the package: {reason}"
+        metadata = f"Metadata-Version: 2.1\nName: {notice}\nVersion: {version}\n"
         return uncached(metadata.encode(), "text/plain")
     raise FileNotFound("this release is no longer withheld; try again")
 
