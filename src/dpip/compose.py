@@ -140,6 +140,7 @@ def build(
             rules.page_filter,
         ],
         file_sources=[peer_sources.exchange, *team_source.copies],
+        file_copies=team_source.index,
         peers=peer_sources.network,
         metadata_peers=peer_sources.exchange.metadata,
         remote_files=[peer_sources.exchange, followed, *team_source.copies],

@@ -12,6 +12,7 @@ if TYPE_CHECKING:
     from dpip.simple.client import Fetched, FileStream, Range
     from dpip.simple.model import ProjectEntry
     from dpip.simple.page import Validators
+    from dpip.store.catalog.file_records import FileRecord
 
 ONLY_FILES_AT = "only_files_at"
 """In the context of a PageFetcher's error: a stored page may stand in only if all its links begin
@@ -72,6 +73,17 @@ class FileFetcher(Protocol):
 
     async def read_range(self, url: str, offset: int, length: int) -> Range:
         """Return a range of a file. Raises UpstreamInvalid if ranges are not supported."""
+        ...
+
+
+class FileCopies(Protocol):
+    """A cache of upstream's files: the team server. Whole archives come by a `BlobSource`."""
+
+    def fetcher_for(self, record: FileRecord, origin: FileFetcher) -> FileFetcher:
+        """Return who is asked for the metadata, ranges and provenance of a file.
+
+        That is `origin`, unless the cache has the file. It then turns to `origin` if it fails.
+        """
         ...
 
 

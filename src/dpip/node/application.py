@@ -47,6 +47,7 @@ from dpip.ipc.admin import (
     WITHHELD,
 )
 from dpip.node.access.access_control import AccessControl
+from dpip.node.access.error_answers import explaining_outages
 from dpip.node.access.policy import Access, Policy, Route
 from dpip.node.access.public_services import open_services, refusal, stranger_access
 from dpip.node.access.sessions import answer_proof, open_page
@@ -272,6 +273,8 @@ class NodeApplication:
             # 3. The budget limits the memory of large responses that wait for their clients.
             # 4. On a team's server, the follower applies the changes in the team's database.
             # 5. The policy answers 401 if the request has credentials that are not valid.
+            # 6. Features add to the error for an outage what they know of its cause.
+            handler = partial(explaining_outages, self._extensions.explainers, handler)
             handler = policy.with_valid_credentials(handler, self.routes)
             if self.follower is not None:
                 handler = self.follower.around(handler)

@@ -23,6 +23,7 @@ from dpip.node.http.certificate import ServerCertificate
 from dpip.node.http.stranger_budget import StrangerBudget
 from dpip.node.index.pages import Pages
 from dpip.node.maintenance.schedule import StoreMaintenance
+from dpip.simple.routing import TEAM
 from dpip.store.archives.content_store import ipfs_errors
 
 if TYPE_CHECKING:
@@ -100,6 +101,7 @@ class NodeCore:
             now=time.time,
             max_size=settings.max_file_size,
             timeouts=settings.timeouts,
+            is_of_team=lambda project: index.routes().source_of(project) == TEAM,
         )
         self.files = Files(
             stored.contents,
@@ -108,8 +110,11 @@ class NodeCore:
             offline=settings.offline,
             metadata_peers=extensions.metadata_peers,
             locate_upload=self._locate_upload if stored.state.is_in_postgres else None,
+            copies=extensions.file_copies,
         )
-        self.provenances = ProvenanceStore(catalog, index.files_of, offline=settings.offline)
+        self.provenances = ProvenanceStore(
+            catalog, self.files.nearest_host, offline=settings.offline
+        )
         for follow_up in (self.files.metadata_files.check_metadata, self.provenances.prefetch):
             self.downloader.after_storing(follow_up)
 

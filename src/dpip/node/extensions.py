@@ -23,6 +23,7 @@ if TYPE_CHECKING:
     from dpip.cache.files.metadata_files import MetadataPeers
     from dpip.cache.files.sources import BlobSource
     from dpip.cache.pages.nearest import PageCopies
+    from dpip.cache.protocols import FileCopies
     from dpip.ipc.admin import AdminHandler
     from dpip.ipfs import Blockstore
     from dpip.node.access.policy import Route
@@ -51,6 +52,8 @@ class CacheExtensions:
     # Files
     file_sources: Sequence[BlobSource] = ()
     """Sources that are asked for a file by its hash, in order, before it is fetched by its URL."""
+    file_copies: FileCopies | None = None
+    """A cache that is asked for the metadata and the ranges of upstream's files before upstream."""
     peers: Peers | None = None
     """Reports whether the node has peers, or expects to find some soon.
     """

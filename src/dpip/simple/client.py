@@ -525,7 +525,7 @@ def _error_for(
             project=name,
         )
     if answer is IndexAnswer.NO_PROJECT:
-        return ProjectNotFound(f"the index has no project {name!r}", project=name)
+        return ProjectNotFound(f"the index has no project {name!r}", project=name, status=status)
     if status == 200:
         error = UpstreamUnavailable(f"{url} {NOT_A_PAGE}", retry_after=0)
         # Some servers have one page for all that they lack.

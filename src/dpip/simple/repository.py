@@ -108,6 +108,8 @@ class UpstreamUnavailable(DpipError):
     """Whether the cause is that the host's certificate was refused."""
     is_host_failure = True
     """False if it concerns one project or file only, so that the host does not count as failing."""
+    is_of_team_server = False
+    """Whether the message says that this node's team server is down, or refuses it."""
 
 
 class NoResponse(UpstreamUnavailable):

@@ -186,6 +186,8 @@ class UserAgent(NamedTuple):
     """Whether it caches no page that comes without TLS, unless its host is a trusted host."""
     ignores_login_errors: bool = False
     """Whether it goes on to the next index after status 401."""
+    hides_page_errors: bool = False
+    """Whether it says nothing of a page with an error, but quotes an unknown Content-Type."""
 
 
 class CommandLine:

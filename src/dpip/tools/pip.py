@@ -58,6 +58,7 @@ class _Pip(Tool):
             locks_all_files=locks,
             skips_placeholders=version >= pip_versions.FIRST_WITH_METADATA_IN_JSON,
             has_pip_cache=bool(own),
+            hides_page_errors=bool(own),
             prefers_unyanked_in_installs=True,
             # Older versions ask each time by themselves.
             trusts_cached_pages=True,

@@ -88,7 +88,7 @@ def test_metadata_and_provenance_are_served_if_they_cannot_be_stored(
         await wait_idle(mirror.downloader)
         mirror.catalog.put_sent_metadata(record, b"Name: other").result()
         monkeypatch.setattr(mirror.catalog._writer, "submit", returning(failed))
-        provenances = ProvenanceStore(mirror.catalog, files.fetcher_of, offline=False)
+        provenances = ProvenanceStore(mirror.catalog, files.nearest_host, offline=False)
         assert await provenances.get(lamp.sha256, lamp.filename) == mirror.index.files[url]
         assert (await files.metadata(lamp.sha256, lamp.filename)).body == lamp.metadata
 

@@ -54,7 +54,7 @@ if TYPE_CHECKING:
     from dpip.cache.files.downloads import Downloader
     from dpip.cache.files.metadata_files import MetadataPeers
     from dpip.cache.files.partial_download import PartialDownload
-    from dpip.cache.protocols import FetcherOf, FileFetcher
+    from dpip.cache.protocols import FetcherOf, FileCopies, FileFetcher
     from dpip.ipfs.disk import Archives
     from dpip.simple.client import FileStream, Range
     from dpip.simple.repository import WheelMetadata
@@ -99,7 +99,7 @@ class Files:
 
     `contents` are the archives of the downloader, with those that are kept as chunks.
     `locate_upload` gets the hash of a file that is not among them, and adds it if another server of
-    the team has received it.
+    the team has received it. `copies` are asked for parts of a file before its host is.
     """
 
     def __init__(
@@ -111,7 +111,9 @@ class Files:
         offline: bool,
         metadata_peers: MetadataPeers | None = None,
         locate_upload: Callable[[str], Awaitable[None]] | None = None,
+        copies: FileCopies | None = None,
     ) -> None:
+        self._copies = copies
         self.metadata_files = MetadataFiles(self, offline=offline, metadata_peers=metadata_peers)
         self._locate_upload = locate_upload
         self.used: set[str] = set()
@@ -150,6 +152,13 @@ class Files:
             files, relays_metadata=options.relays_metadata
         )
         return files
+
+    def nearest_host(self, record: FileRecord) -> FileFetcher:
+        """Return who is asked for the metadata, the ranges and the provenance of a file."""
+        origin = self.fetcher_of(record.project)
+        if self._copies is None or not self._options.asks_peers:
+            return origin
+        return self._copies.fetcher_for(record, origin)
 
     def whole(self, key: str, filename: str) -> WholeFile | None:
         """Return a file if it is stored, and mark it as used."""
@@ -293,7 +302,7 @@ class Files:
             return None
         if await self._rebuild(record) is not None:
             return None
-        host = self.fetcher_of(record.project)
+        host = self.nearest_host(record)
         size = None
         if not must_ask:
             size = self._unstored_sizes.get(record.url, record.size)
@@ -315,7 +324,7 @@ class Files:
         return UnstoredFile(size, partial(self._read_part, record, size))
 
     async def _read_range(self, record: FileRecord, start: int, length: int) -> Range:
-        host = self.fetcher_of(record.project)
+        host = self.nearest_host(record)
         if not self._options.uses_store:
             return await host.read_range(record.url, start, length)
         return await self._ranges.read(host, record, start, length)

@@ -45,7 +45,7 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
 
     from dpip.archives import StoredArchive
-    from dpip.cache.protocols import FetcherOf
+    from dpip.cache.protocols import FileFetcher
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
 
@@ -63,7 +63,9 @@ class ArchiveSource(Protocol):
     """The archives of one index or one request. See `Files` in `files.py`."""
 
     catalog: Catalog
-    fetcher_of: FetcherOf
+
+    def nearest_host(self, record: FileRecord) -> FileFetcher:
+        """Return who is asked for the metadata and the ranges of a file."""
 
     def find_record(self, key: str, filename: str) -> FileRecord | None:
         """Return what a page says about a file."""
@@ -163,7 +165,7 @@ class MetadataFiles:
 
     async def _sent_metadata(self, record: FileRecord) -> bytes | None:
         """Return the metadata file of the index, even a wrong one; None in an outage."""
-        if self._offline:
+        if self._offline or self._is_sidecar_unverifiable(record):
             return None
         try:
             return await self._read_sidecar(record)
@@ -335,7 +337,7 @@ class MetadataFiles:
 
     async def _fetch_sidecar(self, record: FileRecord) -> bytes | None:
         """Return upstream's metadata file, or None if it is unavailable or wrong twice."""
-        if not record.metadata_sha256 and is_plain_http(self._archives.fetcher_of(record.project)):
+        if self._is_sidecar_unverifiable(record):
             return None
         # A file that was damaged on its way is usually right the second time.
         with contextlib.suppress(DpipError):
@@ -345,13 +347,15 @@ class MetadataFiles:
                     return body
         return None
 
+    def _is_sidecar_unverifiable(self, record: FileRecord) -> bool:
+        return not record.metadata_sha256 and is_plain_http(self._archives.nearest_host(record))
+
     async def _read_sidecar(self, record: FileRecord) -> bytes:
-        return await self._archives.fetcher_of(record.project).read(
-            metadata_url(record.url), MAX_METADATA
-        )
+        host = self._archives.nearest_host(record)
+        return await host.read(metadata_url(record.url), MAX_METADATA)
 
     async def _metadata_by_range(self, record: FileRecord) -> bytes:
-        upstream = self._archives.fetcher_of(record.project)
+        upstream = self._archives.nearest_host(record)
         # A zip archive has its directory at the end, and most wheels have METADATA near it.
         tail = await upstream.read_tail(record.url, TAIL)
         size = tail.size

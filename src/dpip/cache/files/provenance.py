@@ -17,7 +17,9 @@ from dpip.simple.provenance import Provenance
 from dpip.simple.repository import FileNotFound, NotStored, UpstreamInvalid
 
 if TYPE_CHECKING:
-    from dpip.cache.protocols import FetcherOf
+    from collections.abc import Callable
+
+    from dpip.cache.protocols import FileFetcher
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
 
@@ -31,9 +33,11 @@ _decoder = msgspec.json.Decoder(Provenance)
 class ProvenanceStore:
     """Provenance objects by file, from the catalog or from the URL on the page."""
 
-    def __init__(self, catalog: Catalog, fetcher_of: FetcherOf, *, offline: bool) -> None:
+    def __init__(
+        self, catalog: Catalog, host_of: Callable[[FileRecord], FileFetcher], *, offline: bool
+    ) -> None:
         self._catalog = catalog
-        self._fetcher_of = fetcher_of
+        self._host_of = host_of
         self._offline = offline
 
     async def get(self, key: str, filename: str) -> bytes:
@@ -52,7 +56,7 @@ class ProvenanceStore:
             raise NotStored(
                 f"the provenance of {record.filename} is not stored, and the node is offline"
             )
-        body = await self._fetcher_of(record.project).read(url, MAX_SIZE)
+        body = await self._host_of(record).read(url, MAX_SIZE)
         try:
             _decoder.decode(body)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:

@@ -9,7 +9,10 @@ from typing import TYPE_CHECKING, Protocol
 
 from msgspec import structs
 
-from dpip.simple.client import Fetched, decoded, received
+from dpip.cache.pages.clients import IndexRefusal
+from dpip.cache.stored_pages import stored_page
+from dpip.simple.answers import IndexAnswer
+from dpip.simple.client import Fetched, decoded, judge_response, received
 from dpip.simple.model import files_of_index
 from dpip.simple.repository import NoResponse, UpstreamInvalid, UpstreamUnavailable
 
@@ -28,8 +31,16 @@ if TYPE_CHECKING:
 class PageCopies(Protocol):
     """A node that has copies of an index's responses: the team's."""
 
+    @property
+    def replaces_index(self) -> bool:
+        """Whether it has sent a copy of a page of upstream, and still answers."""
+        ...
+
     async def copy_of(self, index: str, name: str, known: Validators | None) -> PageResponse | None:
-        """Return the response of an index for a page in JSON, with this node as its `sender`."""
+        """Return the response of an index for a page in JSON, with this node as its `sender`.
+
+        Its status is 200, 304 or 404.
+        """
         ...
 
 
@@ -92,6 +103,16 @@ class NearestPages:
                 raise
             return replace(copy, is_outage=True)
 
+    @property
+    def has_copies(self) -> bool:
+        """Whether anybody is asked before the index."""
+        return bool(self._copies)
+
+    @property
+    def is_index_replaced(self) -> bool:
+        """Whether a holder of copies answers for the index, which may well be out of reach."""
+        return any(holder.replaces_index for holder in self._copies)
+
     def projects(self) -> AsyncIterator[ProjectEntry]:
         """Stream the project list."""
         return self._index.projects()
@@ -128,6 +149,14 @@ class NearestPages:
         for holder in self._copies:
             copy = copy or await holder.copy_of(self._index.root, name, known)
         if copy is None:
+            return None
+        if copy.status == 404:
+            # The holder has sent no credentials either, so its answer is judged as the index's.
+            self._index.health.note_answer()
+            stored = stored_page(self._catalog, self._index.root, name, is_pypi=False)
+            answer = judge_response(name, copy.url, copy, stored, is_conditional=False)
+            if answer is IndexAnswer.NO_PROJECT:
+                raise IndexRefusal(name, copy)
             return None
         if copy.is_stale and copy.status == 304:
             # The holder cannot reach upstream either, and has nothing that is not stored here.

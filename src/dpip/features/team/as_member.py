@@ -25,6 +25,7 @@ from dpip.features.team.overview import (
 from dpip.features.team.sources import NoInvitation, TeamIndex
 from dpip.features.team.stored_rules import Teams, log_joining
 from dpip.node.index.index import NamedSource
+from dpip.node.interfaces.explainer import UNAVAILABLE
 from dpip.simple.page import PageRequest
 from dpip.simple.repository import ProjectNotFound
 from dpip.simple.routing import TEAM, project_of
@@ -36,10 +37,12 @@ if TYPE_CHECKING:
     from dpip.features.guard.service import GuardService
     from dpip.features.private.answers import PrivateFileRow, TeamPackages
     from dpip.features.team.answers import TeamStatus
+    from dpip.features.team.client import TeamError
     from dpip.node.core import NodeCore
     from dpip.node.foundation import Foundation
     from dpip.node.interfaces.explainer import Refusal
     from dpip.settings import Settings
+    from dpip.simple.repository import UpstreamUnavailable
     from dpip.store.databases import Databases
 
 PAGE_POLICY = FreshnessPolicy(max_age=1.0, max_absent_age=0, first_delay=0, max_delay=0)
@@ -156,12 +159,29 @@ class MemberRole:
         }
 
     def improve(self, refusal: Refusal) -> Refusal:
-        """Add to the refusal of one of the team's names why no other index was asked."""
+        """Add to a refusal that the team server is down, if that explains it."""
         name = refusal.project
-        if self._core.index.routes().source_of(name) != TEAM or self._client.is_connected:
+        if self._client.is_connected:
             return refusal
-        message = f"{name} comes only from the team server, but {refusal.message}"
-        return replace(refusal, message=message)
+        problem = self._client.why_not()
+        if self._core.index.routes().source_of(name) == TEAM:
+            if refusal.is_missing:
+                refusal = replace(refusal, message=problem.message, hint=problem.hint)
+            message = f"{name} comes only from the team server, but {refusal.message}"
+            return replace(refusal, message=message)
+        is_outage = refusal.error in UNAVAILABLE and not self._core.settings.offline
+        if is_outage and problem.message not in refusal.message:
+            return replace(refusal, message=_with_problem(refusal.message, problem))
+        return refusal
+
+    def explain_outage(self, error: UpstreamUnavailable) -> UpstreamUnavailable:
+        """Add to an error that the team server is down. A member may have no other source."""
+        if error.is_of_team_server or self._client.is_connected or self._core.settings.offline:
+            return error
+        explained = error.with_headers({})
+        explained.message = _with_problem(error.message, self._client.why_not())
+        explained.is_of_team_server = True
+        return explained
 
     async def _renew_access(self) -> None:
         await self._client.renewal.renew_if_due()
@@ -185,6 +205,11 @@ class MemberRole:
             blocked = (each.subject for each in guard.policy.blocks if each.issuer == TEAM_ISSUER)
             return any(each.name == name or each == asked for each in blocked)
         return not self._guard.is_private_release(Subject(name, holding.version))
+
+
+def _with_problem(message: str, problem: TeamError) -> str:
+    # First, because tools may show only the beginning of a message.
+    return f"{problem.message}; without it: {message}"
 
 
 async def list_team_packages(core: NodeCore) -> TeamPackages:

@@ -54,6 +54,7 @@ class TeamError(UpstreamUnavailable):
     slug = "team-error"
     exit_code = 6
     default_hint = "run `dpip status` on the team server"
+    is_of_team_server = True
 
 
 class TeamUnreachable(TeamError):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple
@@ -247,15 +248,22 @@ class TeamServer:
         if query.index != self._core.index.upstream.root:
             return Nothing()
         pages, wanted = self._core.pages, PageRequest(name, Freshness.CONFIRMED, Purpose.INSTALL)
+        # A stored absence does not say whether it was a 404, a redirect or the rule of a mirror.
+        last = pages.upstream.catalog.page_record(name)
+        freshness = Freshness.RELOADED if last and last.absent else Freshness.CONFIRMED
         try:
             page = await asyncio.wait_for(
-                pages.upstream.get(PageRequest(name, Freshness.CONFIRMED)),
+                pages.upstream.get(PageRequest(name, freshness)),
                 self._core.settings.timeouts.team_page,
             )
         except TimeoutError:
             return Nothing()
         except ProjectNotFound as error:
-            return self._with_pins(await pages.deleted.in_place_of(error, OWN_INDEX, wanted))
+            with contextlib.suppress(ProjectNotFound):
+                return self._with_pins(await pages.deleted.in_place_of(error, OWN_INDEX, wanted))
+            if error.context.get("status") != 404 or self._core.index.is_restricted():
+                return Nothing()
+            return PageAnswer(PageResponse(f"{query.index}{name}/", 404, {}))
         stored = page.content.head
         if stored is None or stored.url != f"{query.index}{name}/":
             return Nothing()

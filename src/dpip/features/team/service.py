@@ -47,6 +47,7 @@ if TYPE_CHECKING:
     from dpip.features.team.denied import ReadDenied
     from dpip.node.core import NodeCore
     from dpip.node.interfaces.explainer import Refusal
+    from dpip.simple.repository import UpstreamUnavailable
     from koinode.signing import PrivateKey
 
 
@@ -158,6 +159,10 @@ class TeamService(Service, Explainer):
         if self.as_member is None:
             return refusal
         return self.as_member.improve(refusal)
+
+    def explain_outage(self, error: UpstreamUnavailable) -> UpstreamUnavailable:
+        """Add to an error that the team server is down too, if it is."""
+        return error if self.as_member is None else self.as_member.explain_outage(error)
 
     async def overview(self) -> TeamOverview:
         """Return all that this node knows of its team. No other node is asked."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import hashlib
 import logging
 from dataclasses import replace
 from typing import TYPE_CHECKING
@@ -17,12 +18,12 @@ import msgspec
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import location_of
-from dpip.cache.files.fetchers import FilesByUrl
+from dpip.cache.files.fetchers import FilesByUrl, PlainHttpFiles
 from dpip.cache.files.sources import BlobReader, OriginSource
 from dpip.features.team.client import InvitationRefused, TeamError
 from dpip.features.team.protocol import AskFiles, AskPage, FilesAnswer, PageAnswer
 from dpip.features.team.stored_rules import SETTING_LOST, SETTING_LOST_HINT
-from dpip.simple.client import Fetched, decoded
+from dpip.simple.client import Fetched, decoded, metadata_url
 from dpip.simple.page import HEADERS
 from dpip.simple.repository import (
     FileNotFound,
@@ -31,15 +32,16 @@ from dpip.simple.repository import (
     UpstreamInvalid,
     UpstreamUnavailable,
 )
-from dpip.store.catalog.file_records import PUBLIC_URLS
+from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS
 from dpip.store.catalog.senders import TEAM_SENDER
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable
+    from collections.abc import AsyncIterator, Callable, Iterator
 
     from dpip.cache.files.sources import FileRequest, Sink, StoredCopy
     from dpip.cache.protocols import FileFetcher
     from dpip.features.team.client import TeamClient
+    from dpip.simple.client import Range
     from dpip.simple.model import ProjectEntry
     from dpip.simple.page import PageResponse, Validators
     from dpip.store.catalog.file_records import FileRecord
@@ -50,7 +52,8 @@ log = logging.getLogger(__name__)
 class TeamIndex(FilesByUrl):
     """The PageFetcher and FileFetcher of the team's names, and a BlobSource for public files.
 
-    It also has copies of public pages. `is_private` says which projects have another source.
+    It also has copies of public pages, and of the metadata of public files.
+    `is_private` says which projects have another source.
     """
 
     def __init__(self, client: TeamClient, is_private: Callable[[str], bool]) -> None:
@@ -59,6 +62,13 @@ class TeamIndex(FilesByUrl):
         self.url = client.invitation.index_url
         self._takes_copies = False
         """Whether this node asks the team server for public pages, and so may tell it names."""
+        self._has_sent_copy = False
+        """Whether the team server has answered with one, which shows that it has the same index."""
+
+    @property
+    def replaces_index(self) -> bool:
+        """Whether the team server answers for upstream at the moment."""
+        return self._has_sent_copy and self.client.is_connected
 
     async def fetch(self, name: str, known: Validators | None = None) -> Fetched:
         """Return the page of one of the team's names. Raises TeamError and ProjectNotFound."""
@@ -101,8 +111,9 @@ class TeamIndex(FilesByUrl):
         if not isinstance(answer, PageAnswer):
             return None
         copy = answer.response
-        if copy.status != 200 and not (copy.status == 304 and etag):
+        if copy.status not in {200, 404} and not (copy.status == 304 and etag):
             return None
+        self._has_sent_copy = True
         # A tool takes these for the index's, and would keep them beyond the membership.
         headers = {key: value for key, value in copy.headers.items() if key in HEADERS}
         return msgspec.structs.replace(copy, headers=headers, cookies=(), sender=sender)
@@ -121,6 +132,16 @@ class TeamIndex(FilesByUrl):
         """Return the client that has the token. Raises TeamError."""
         del url
         return self.client.files()
+
+    def fetcher_for(self, record: FileRecord, origin: FileFetcher) -> FileFetcher:
+        """Return who is asked for the metadata, ranges and provenance of a file."""
+        is_upstreams = record.index_url == OWN_INDEX and not record.is_from_ipfs
+        if not (self.replaces_index and is_upstreams and record.sha256):
+            return origin
+        if self._is_private(record.project):
+            return origin
+        parts = _PartsOfFile(self.client, record, origin)
+        return parts if self.url.startswith("https:") else PlainHttpFiles(parts)
 
     def open(self, request: FileRequest) -> BlobReader | None:
         """Return a reader for a public file whose hash is known, if the node is connected."""
@@ -176,6 +197,55 @@ class _PublicFiles(FilesByUrl):
     def fetcher_for_url(self, url: str) -> FileFetcher:
         del url
         return self._client.files(public_only=True)
+
+
+class _PartsOfFile(FilesByUrl):
+    """Asks the team server for parts of one file of upstream, and its `origin` if that fails."""
+
+    def __init__(self, client: TeamClient, record: FileRecord, origin: FileFetcher) -> None:
+        self._server = _PublicFiles(client)
+        self._record = record
+        self._origin = origin
+        path = f"{record.sha256}/{quote(record.filename)}"
+        self._file_url = f"{client.invitation.url}/files/{path}"
+        self._provenance_url = f"{client.invitation.url}/integrity/{path}"
+
+    def fetcher_for_url(self, url: str) -> FileFetcher:
+        """Return the origin. Downloads reach the team server by `TeamIndex.open`."""
+        del url
+        return self._origin
+
+    async def read(self, url: str, limit: int) -> bytes:
+        """Return the provenance or the metadata of the file."""
+        with _leaving_to_index(self._record.filename):
+            if url == self._record.provenance:
+                return await self._server.read(self._provenance_url, limit)
+            body = await self._server.read(metadata_url(self._file_url), limit)
+            # uv does not check this hash, and the connection may be plain HTTP.
+            expected = self._record.metadata_sha256
+            if not expected or hashlib.sha256(body).hexdigest() == expected:
+                return body
+        return await self._origin.read(url, limit)
+
+    async def read_tail(self, url: str, length: int) -> Range:
+        """Return the last bytes of the file."""
+        with _leaving_to_index(self._record.filename):
+            return await self._server.read_tail(self._file_url, length)
+        return await self._origin.read_tail(url, length)
+
+    async def read_range(self, url: str, offset: int, length: int) -> Range:
+        """Return a range of the file."""
+        with _leaving_to_index(self._record.filename):
+            return await self._server.read_range(self._file_url, offset, length)
+        return await self._origin.read_range(url, offset, length)
+
+
+@contextlib.contextmanager
+def _leaving_to_index(filename: str) -> Iterator[None]:
+    try:
+        yield
+    except (FileNotFound, UpstreamInvalid, UpstreamUnavailable) as error:
+        log.info("a part of %s does not come from the team server: %s", filename, error.message)
 
 
 class _TeamReader(BlobReader):

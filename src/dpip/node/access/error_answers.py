@@ -7,6 +7,7 @@ such an error, so handlers raise their errors, and the monitor turns them into r
 from __future__ import annotations
 
 import math
+import re
 from html import escape
 from typing import TYPE_CHECKING
 
@@ -17,16 +18,22 @@ from dpip.base.handlers.requests import base_path, header
 from dpip.base.handlers.responses import NOT_CACHED, ErrorResponse
 from dpip.base.http.errors import OWN_ERROR
 from dpip.base.secrets.url_secrets import hide_urls
-from dpip.simple.repository import CredentialsRequired, status_of
+from dpip.ipc.relay_protocol import RELAY
+from dpip.simple.repository import CredentialsRequired, UpstreamUnavailable, status_of
 from dpip.simple.server import agent_of
 
 if TYPE_CHECKING:
-    from collections.abc import Container
+    from collections.abc import Container, Sequence
 
     from starlette.requests import Request
+    from starlette.responses import Response
+
+    from dpip.base.handlers.responses import Handler
+    from dpip.node.interfaces.explainer import Explainer
 
 MAX_RETRY_AFTER = 60
 """The most seconds that a client is told to wait."""
+_NOT_IN_HEADER = re.compile(r"[^ -~]")
 _OF_BROWSER = "text/html,application/xhtml+xml"
 """How the header Accept begins when a person opens a link. No package tool sends that."""
 _PAGE = """<!DOCTYPE html>
@@ -80,9 +87,37 @@ def error_response(
         body = (f"{message} ({error.slug})\n" + (f"hint: {hint}\n" if hint else "")).encode()
     else:
         body = msgspec.json.encode({"error": error.slug, "message": message, "hint": hint})
-    response = ErrorResponse(error, body, status_of(error), reason=message)
+    status = status_of(error)
+    if request is not None and _would_hide_team_server(error, request):
+        # pip skips such a page as it does one with an error, but warns of the unknown type.
+        # https://github.com/pypa/pip/blob/main/src/pip/_internal/index/collector.py
+        status = 200
+        headers["content-type"] = f"none, because {_NOT_IN_HEADER.sub('?', message)}"
+    response = ErrorResponse(error, body, status, reason=message)
     response.headers.update(headers)
     return response
+
+
+def _would_hide_team_server(error: DpipError, request: Request) -> bool:
+    """Return whether plain pip would say "no matching distribution" for a team server's fault."""
+    if not (isinstance(error, UpstreamUnavailable) and error.is_of_team_server):
+        return False
+    # Behind a proxy, its command gives the reason.
+    is_plain = header(request, RELAY.encode()) is None
+    return is_plain and request["path"].endswith("/") and agent_of(request).hides_page_errors
+
+
+async def explaining_outages(
+    explainers: Sequence[Explainer], handler: Handler, request: Request
+) -> Response:
+    """Await a handler, and let features add to its error for an outage."""
+    try:
+        return await handler(request)
+    except UpstreamUnavailable as error:
+        explained = error
+        for explainer in explainers:
+            explained = explainer.explain_outage(explained)
+        raise explained from None
 
 
 def stopping_poetry(error: DpipError, request: Request) -> DpipError:

@@ -52,3 +52,7 @@ class Explainer:
     def improve(self, refusal: Refusal) -> Refusal:
         """Return a refusal with a better message or hint, if there is one."""
         return refusal
+
+    def explain_outage(self, error: UpstreamUnavailable) -> UpstreamUnavailable:
+        """Return the error that a tool gets in an outage, with a cause that the feature knows."""
+        return error

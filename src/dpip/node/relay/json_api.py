@@ -3,8 +3,8 @@
 The host's answer has more than the node knows, above all the vulnerabilities of a release, and
 pip-audit takes both their absence and a 404 for "none". So the node's own answer
 (`simple/server/legacy_json.py`) goes only to tools that write lock files, which want files and
-dependencies, and only for a rule, an outage or a deleted release. All other programs get the
-host's, or an error.
+dependencies, and only for a rule, an outage or a deleted release, or if the page is from a team
+server. All other programs get the host's, or an error.
 
 See https://github.com/pypa/pip-audit/blob/main/pip_audit/_service/pypi.py
 """
@@ -73,9 +73,18 @@ class RelayedJson:
             raise NotForPackages("only the host knows all about a release")
         # The first root is that of upstream, and the last that of the public index.
         root = hosts.roots[-1] if is_public else hosts.roots[0]
-        if hosts.replaces(root):
+        if hosts.replaces(root) or await self._is_page_from_team(name):
             return await self._own.answer(request.http, request.location)
         return await self._relay(request, name)
+
+    async def _is_page_from_team(self, name: str) -> bool:
+        """Have a team server confirm a page, if there is one; return whether it has answered."""
+        if not self._pages.nearest.has_copies:
+            return False
+        # The stored page may be older than the release in a lock file.
+        with contextlib.suppress(DpipError):
+            await self._pages.update(PageRequest(name, Freshness.CONFIRMED))
+        return self._pages.nearest.is_index_replaced
 
     async def _private(self, request: ToolRequest, name: str, *, may_answer: bool) -> Response:
         """Answer for a name that the host must not be asked for."""

@@ -16,7 +16,6 @@ file is "not found" only if the page cannot be expected to list it.
 from __future__ import annotations
 
 import contextlib
-import enum
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING
@@ -57,14 +56,6 @@ _AGAIN = "again"
 """The query of a request for a file whose page has just been fetched."""
 
 
-class _Listing(enum.Enum):
-    """Whether the current page of a project has a file."""
-
-    LISTED = "it has, and the page is stored now"
-    NOT_LISTED = "it has not, or there is no page to wait for"
-    UNKNOWN = "the index cannot be asked at the moment"
-
-
 @dataclass(slots=True, kw_only=True)
 class FileServer:
     """Serves the files of an index, without access control."""
@@ -103,29 +94,26 @@ class FileServer:
         try:
             return await file_response(self.files, request, file, self.large_metadata)
         except FileNotListed:
-            listing = await self._refresh_page(request, key, filename)
-            if listing is _Listing.NOT_LISTED:
+            if not await self._is_on_current_page(request, key, filename):
                 raise
             # A second redirect could become a loop.
-            was_redirected = request["query_string"] == _AGAIN.encode()
-            if listing is _Listing.UNKNOWN or was_redirected:
+            if request["query_string"] == _AGAIN.encode():
                 # A 500, so that the installer tries again.
                 raise FileUnreadable("the project page had to be fetched again") from None
             # The file is not sent at once. The client has to ask again, because access control
             # must check the file with the new page.
             headers = {"location": f"./{quote(filename)}?{_AGAIN}", "cache-control": "no-store"}
             return Response(None, 307, headers)
-        except AccessDenied as refusal:
+        except AccessDenied:
             # The link on the stored page may have a signature that has expired.
             if not self.renews_links:
                 raise
-            if await self._refresh_page(request, key, filename) is _Listing.NOT_LISTED:
-                raise
             try:
-                return await file_response(self.files, request, file, self.large_metadata)
-            except FileNotListed:
-                # The refusal is what went wrong; a 404 would hide it.
-                raise refusal from None
+                if await self._is_on_current_page(request, key, filename):
+                    return await file_response(self.files, request, file, self.large_metadata)
+            except (FileNotListed, UpstreamUnavailable):
+                pass  # The refusal is what went wrong, and these would hide it.
+            raise
         except UpstreamUnavailable:
             # During an outage, installers are offered only the files that can be served. Tools
             # that lock are offered all files of a release, and may ask for the metadata of any.
@@ -164,31 +152,31 @@ class FileServer:
         project, version = await (await self.get_page(request)).decode(), version_in(wheel)
         return [f for f in project.files if f.is_wheel and version_in(f.filename) == version]
 
-    async def _refresh_page(self, request: Request, key: str, filename: str) -> _Listing:
-        """Fetch the project page of a file, and return whether it lists the file."""
-        release = release_of(filename.removesuffix(METADATA_SUFFIX))
-        if release is None:
+    async def _is_on_current_page(self, request: Request, key: str, filename: str) -> bool:
+        """Fetch the project page of a file, and return whether it lists the file.
+
+        Raises UpstreamUnavailable in an outage, which may end before the installer's next attempt.
+        A node that is offline will not ask the index then either.
+        """
+        archive = filename.removesuffix(METADATA_SUFFIX)
+        if (release := release_of(archive)) is None:
             # Only the name of a wheel or an sdist says which page to fetch.
-            return _Listing.NOT_LISTED
+            return False
         try:
             page = await self.get_page(PageRequest(release[0], Freshness.CONFIRMED))
             is_listed = await self.workers.run(request, page, partial(_lists, page, key))
-        except UpstreamUnavailable:
-            return self._listing_without_index()
-        except DpipError:
+        except DpipError as error:
+            if isinstance(error, UpstreamUnavailable) and not self.offline:
+                raise
             # For example, the index has no such project.
-            return _Listing.NOT_LISTED
-        if is_listed or self.is_in_catalog(key, filename.removesuffix(METADATA_SUFFIX)):
-            return _Listing.LISTED
-        if page.is_stale:
+            return False
+        if is_listed or self.is_in_catalog(key, archive):
+            return True
+        if page.is_stale and not self.offline:
             # This is an old copy, and the file may be newer.
-            return self._listing_without_index()
-        return _Listing.NOT_LISTED
-
-    def _listing_without_index(self) -> _Listing:
-        # An outage may end before the installer's next attempt. A node that is offline will not
-        # ask the index then either.
-        return _Listing.NOT_LISTED if self.offline else _Listing.UNKNOWN
+            message = f"{archive} is not stored, and its index does not answer"
+            raise UpstreamUnavailable(message, retry_after=0)
+        return False
 
 
 def _lists(page: Page, key: str) -> bool:
