@@ -8,7 +8,7 @@ from tests.lib.programs import ROOT
 TEAM = f"https://{TEAM_HOST}/python"
 
 
-def code_in(guide: str, section: str, language: str) -> str:
-    """Return the first block in a language below a heading of a guide."""
+def code_in(guide: str, section: str, language: str, number: int = 0) -> str:
+    """Return a block in a language below a heading of a guide; by default the first."""
     text = (ROOT / "docs" / "manual" / guide).read_text("utf-8").partition(f"## {section}\n")[2]
-    return text.split(f"```{language}\n")[1].partition("```")[0]
+    return text.split(f"```{language}\n")[1 + number].partition("```")[0]
