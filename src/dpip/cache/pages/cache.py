@@ -44,6 +44,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import NOT_FOUND, NOT_STORED
+from dpip.base.pip.indexes import is_public_index
 from dpip.cache.pages.clients import IndexRefusal, UnverifiedIndex, was_overwritten
 from dpip.cache.pages.expiry import Expiry
 from dpip.cache.pages.freshness import (
@@ -81,6 +82,7 @@ from dpip.store.catalog.absences import holds_in_outage
 from dpip.store.catalog.file_records import OWN_INDEX, to_records
 from dpip.store.catalog.records import PageRecord
 from dpip.store.catalog.tombstones import QUARANTINED, Reason
+from dpip.store.catalog.url_contents import LINKS
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Hashable, Iterator, Sequence
@@ -454,7 +456,11 @@ class PageCache:
         cache, (record, content) = fallback
         if content is None:
             index_urls = {known.catalog.index_url for known in (self, *lookup.fallback_caches)}
-            if not holds_in_outage(self.catalog, lookup.name, index_urls):
+            # The redirect of a page for --find-links leads to no other index.
+            is_moved = lookup.name == LINKS and record.location
+            is_pypi = is_public_index(record.origin)
+            holds = partial(holds_in_outage, self.catalog, lookup.name, index_urls, is_pypi=is_pypi)
+            if not (is_moved or holds()):
                 raise otherwise
             headers = {"location": record.location} if record.location else {}
             response = PageResponse(f"{record.origin}{lookup.name}/", record.http_status, headers)
