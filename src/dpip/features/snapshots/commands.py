@@ -38,9 +38,7 @@ from dpip.features.published.exits import NotPublic
 from dpip.features.published.following import reading
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.project_page import read_page
-from dpip.features.snapshots.checks import (
-    check_private_names,
-)
+from dpip.features.snapshots.checks import check_private_names
 from dpip.features.snapshots.common import (
     PrivateInSnapshot,
     format_cids,
