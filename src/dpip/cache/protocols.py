@@ -79,10 +79,11 @@ class FileFetcher(Protocol):
 class FileCopies(Protocol):
     """A cache of upstream's files: the team server. Whole archives come by a `BlobSource`."""
 
-    def fetcher_for(self, record: FileRecord, origin: FileFetcher) -> FileFetcher:
+    def fetcher_for(self, record: FileRecord, sender: str, origin: FileFetcher) -> FileFetcher:
         """Return who is asked for the metadata, ranges and provenance of a file.
 
         That is `origin`, unless the cache has the file. It then turns to `origin` if it fails.
+        `sender` is that of the project's stored page.
         """
         ...
 

@@ -40,6 +40,16 @@ async def test_metadata_and_provenance_come_from_the_server(office: Office) -> N
 
 
 @in_office()
+async def test_metadata_comes_from_the_server_before_any_page_after_a_restart(
+    office: Office,
+) -> None:
+    await with_full_server(office)
+    restarted = await office.member()
+    assert await restarted.get(f"{link(GOOD)}.metadata") == (200, GOOD.metadata)
+    assert office.index.requests == []
+
+
+@in_office()
 async def test_without_a_hash_or_https_the_wheel_gives_the_metadata(office: Office) -> None:
     office.index.switches.metadata = False
     alice = await with_full_server(office)
@@ -73,6 +83,16 @@ async def test_only_the_server_asks_for_a_name_that_upstream_lacks(office: Offic
         member = await office.member(name)
         assert (await member.get("/simple/typo/"))[0] == 404
         assert office.index.count("/simple/typo/") == number
+
+
+@in_office()
+async def test_an_outage_at_the_server_is_not_taken_for_a_missing_project(office: Office) -> None:
+    alice = await office.member()
+    assert (await alice.get("/simple/typo/"))[0] == 404
+    office.index.switches.status = 503
+    bob = await office.member("bob")
+    for name in ("typo", "demo"):
+        assert (await bob.get(f"/simple/{name}/"))[0] >= 500
 
 
 @in_office()

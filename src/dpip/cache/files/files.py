@@ -158,7 +158,8 @@ class Files:
         origin = self.fetcher_of(record.project)
         if self._copies is None or not self._options.asks_peers:
             return origin
-        return self._copies.fetcher_for(record, origin)
+        page = self.catalog.page_record(record.project)
+        return self._copies.fetcher_for(record, page.sender if page else "", origin)
 
     def whole(self, key: str, filename: str) -> WholeFile | None:
         """Return a file if it is stored, and mark it as used."""

@@ -36,7 +36,7 @@ from dpip.store.catalog.file_records import OWN_INDEX, PUBLIC_URLS
 from dpip.store.catalog.senders import TEAM_SENDER
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Iterator
+    from collections.abc import AsyncIterator, Callable
 
     from dpip.cache.files.sources import FileRequest, Sink, StoredCopy
     from dpip.cache.protocols import FileFetcher
@@ -47,6 +47,9 @@ if TYPE_CHECKING:
     from dpip.store.catalog.file_records import FileRecord
 
 log = logging.getLogger(__name__)
+
+_SERVER_FAILURES = FileNotFound, UpstreamInvalid, UpstreamUnavailable
+"""The errors after which upstream is asked for a part of a file."""
 
 
 class TeamIndex(FilesByUrl):
@@ -133,12 +136,14 @@ class TeamIndex(FilesByUrl):
         del url
         return self.client.files()
 
-    def fetcher_for(self, record: FileRecord, origin: FileFetcher) -> FileFetcher:
+    def fetcher_for(self, record: FileRecord, sender: str, origin: FileFetcher) -> FileFetcher:
         """Return who is asked for the metadata, ranges and provenance of a file."""
         is_upstreams = record.index_url == OWN_INDEX and not record.is_from_ipfs
-        if not (self.replaces_index and is_upstreams and record.sha256):
+        # After a restart, a tool may still have the page in its cache, and ask only for metadata.
+        has_same_index = self._has_sent_copy or sender == TEAM_SENDER + self.client.invitation.key
+        if not (has_same_index and is_upstreams and record.sha256):
             return origin
-        if self._is_private(record.project):
+        if self._is_private(record.project) or not self.client.is_connected:
             return origin
         parts = _PartsOfFile(self.client, record, origin)
         return parts if self.url.startswith("https:") else PlainHttpFiles(parts)
@@ -217,7 +222,7 @@ class _PartsOfFile(FilesByUrl):
 
     async def read(self, url: str, limit: int) -> bytes:
         """Return the provenance or the metadata of the file."""
-        with _leaving_to_index(self._record.filename):
+        with contextlib.suppress(*_SERVER_FAILURES):
             if url == self._record.provenance:
                 return await self._server.read(self._provenance_url, limit)
             body = await self._server.read(metadata_url(self._file_url), limit)
@@ -229,23 +234,15 @@ class _PartsOfFile(FilesByUrl):
 
     async def read_tail(self, url: str, length: int) -> Range:
         """Return the last bytes of the file."""
-        with _leaving_to_index(self._record.filename):
+        with contextlib.suppress(*_SERVER_FAILURES):
             return await self._server.read_tail(self._file_url, length)
         return await self._origin.read_tail(url, length)
 
     async def read_range(self, url: str, offset: int, length: int) -> Range:
         """Return a range of the file."""
-        with _leaving_to_index(self._record.filename):
+        with contextlib.suppress(*_SERVER_FAILURES):
             return await self._server.read_range(self._file_url, offset, length)
         return await self._origin.read_range(url, offset, length)
-
-
-@contextlib.contextmanager
-def _leaving_to_index(filename: str) -> Iterator[None]:
-    try:
-        yield
-    except (FileNotFound, UpstreamInvalid, UpstreamUnavailable) as error:
-        log.info("a part of %s does not come from the team server: %s", filename, error.message)
 
 
 class _TeamReader(BlobReader):
