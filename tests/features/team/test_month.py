@@ -9,13 +9,14 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+from tests.docs.incident import bad_release
 from tests.features.team.company import Company
 from tests.features.team.guides import code_in
 from tests.lib.machine import Machine
 from tests.lib.ports import free_port
 from tests.lib.wheels import wheel
 
-pytestmark = [pytest.mark.process, pytest.mark.full, pytest.mark.timeout(900)]
+pytestmark = [pytest.mark.process, pytest.mark.full, pytest.mark.timeout(1800)]
 POETRY_PROJECT = """\
 [project]
 name = "blog"
@@ -112,6 +113,9 @@ def test_a_month(company: Company) -> None:
         start_projects(company, member)
     for name in ("store/uv.lock", "blog/poetry.lock"):
         assert (bob.home / name).read_text() == (alice.home / name).read_text()
+    assert company.firewall.requests() == []
+
+    bad_release(company.index, company.server, alice, bob, carol)
     assert company.firewall.requests() == []
 
     supply_a_closed_site(company, [bob, alice, carol])
