@@ -162,11 +162,11 @@ def test_an_import_keeps_what_another_command_has_changed_meanwhile(
 def test_an_interrupted_import_can_be_removed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def interrupt(*_: object) -> None:
+    def interrupt(*_: object, **_options: object) -> None:
         raise KeyboardInterrupt
 
     root = export(path := tmp_path / "a.car", [OIL]).root
-    monkeypatch.setattr(commands, "compare_with_index", interrupt)
+    monkeypatch.setattr(commands, "compare_and_warn", interrupt)
     assert main(["snapshot", "use", str(path)]) != 0
     assert read(root, FILE_LIST)
     assert main(["snapshot", "remove", str(path)]) == 0

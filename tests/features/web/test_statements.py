@@ -249,8 +249,14 @@ def test_a_refused_login_is_not_called_silence(running_node, index):
     assert "The upstream index refuses this node." in page(running_node, "/")
 
 
-def test_the_recipe_for_a_mirror_has_the_nodes_index(running_node):
-    assert "dpip config set --home ~/mirror index_url " in page(running_node, "/mirror")
+def test_the_recipe_for_a_mirror_works_with_the_nodes_index(running_node, index, tmp_path):
+    index.add("jupyterlab", wheel("jupyterlab", "1.0"))
+    recipe = re.findall(r"dpip [^<\n]*--home ~/mirror[^<\n]*", page(running_node, "/mirror"))
+    for line in recipe:
+        typed = line.replace("~/mirror", str(tmp_path / "mirror")).replace("INDEX-URL", index.url)
+        done = dpip(*typed.split()[1:])
+        assert done.returncode == 0, done.stderr
+    assert index.count("/packages/") > 0
 
 
 def test_a_long_readme_ends_with_a_word_and_a_note(running_node, index):

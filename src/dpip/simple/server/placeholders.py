@@ -45,6 +45,7 @@ if TYPE_CHECKING:
 
 _SUFFIX = "-0withheld-py3-none-any.whl"
 _METADATA = ".metadata"
+_HINT = "to leave a blocked release, see `dpip outdated`"
 
 
 class ReleaseWithheld(DpipError):
@@ -123,7 +124,7 @@ async def answer_for_placeholder(pages: PageSource, name: str, path: str) -> Res
         # pip would take square brackets for markup.
         reason = reason.replace("[", "(").replace("]", ")")
         # pip's sentence is: "has inconsistent Name: expected 'six', but metadata has '…'".
-        notice = f"a notice from dpip in place of the package: {reason}"
+        notice = f"a notice from dpip in place of the package: {reason}; {_HINT}"
         metadata = f"Metadata-Version: 2.1\nName: {notice}\nVersion: {version}\n"
         return uncached(metadata.encode(), "text/plain")
     raise FileNotFound("this release is no longer withheld; try again")

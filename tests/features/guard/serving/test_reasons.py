@@ -75,6 +75,7 @@ def test_plain_tools_print_the_reason(running: LocalNode, tool: str) -> None:
     for requirement, reason in {"lamp==2.0": BLOCKED, "young==2.0": "is in cooldown"}.items():
         code, output = install(tool, running, requirement)
         assert (code, reason in output) == (1, True), output
+        assert "`dpip outdated`" in output
     block(running, "lamp")
     code, output = install(tool, running, "lamp")
     assert (code, "lamp is blocked by the owner of this node: steals" in output) == (1, True), (
