@@ -258,7 +258,7 @@ def test_the_configuration_of_a_venv_counts_without_activating_it(user: Path) ->
     with FixtureIndex() as stranger:
         stranger.add("acme", wheel("acme", "99"))
         Path(".venv/pip.conf").write_text(f"[global]\nextra-index-url = {stranger.url}\n")
-        assert "has a route" in dpip("install", "acme", DPIP_PORT="0").stderr
+        assert "is a private name" in dpip("install", "acme", DPIP_PORT="0").stderr
         assert stranger.requests == []
     Path(".venv/pip.conf").write_text(PIP.format(url=stranger.url))
     assert stranger.url in dpip("doctor").stdout

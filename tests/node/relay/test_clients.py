@@ -217,7 +217,7 @@ def test_uv_does_not_take_a_private_name_from_its_cache(place: GitProject) -> No
     install = (str(programs.require("uv")), "pip", "install", "needed", "--target")
     place.run(*install, "before")
     assert dpip("rules", "route", "set", "needed", "private").returncode == 0
-    with pytest.raises(AssertionError, match="has a route"):
+    with pytest.raises(AssertionError, match="is a private name"):
         place.run(*DPIP, "run", *install, "after")
 
 

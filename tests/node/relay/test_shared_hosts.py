@@ -203,9 +203,12 @@ def test_no_option_or_project_file_sends_a_private_name_to_another_index(host: S
         Path("variable.txt").write_text("  --extra-index-url \\\n  ${OTHER}\nacme\n")
         Path("requirements.txt").write_text(f"-i {other.url}\nacme\n")
         for argv, reason in (
-            ((*uv, "--directory", "sub", "acme"), "has a route"),
-            (("download", "-r", "variable.txt"), "has a route"),
-            (("download", "-r", "requirements.txt", "--trusted-host", "a.invalid"), "has a route"),
+            ((*uv, "--directory", "sub", "acme"), "is a private name"),
+            (("download", "-r", "variable.txt"), "is a private name"),
+            (
+                ("download", "-r", "requirements.txt", "--trusted-host", "a.invalid"),
+                "is a private name",
+            ),
             (("download", "acme", "--proxy", other.origin), "--proxy bypasses the node"),
             (("prefetch",), "1 project: 1 missing"),
         ):

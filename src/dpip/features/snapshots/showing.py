@@ -29,7 +29,7 @@ from dpip.features.snapshots.common import (
     summary_of,
 )
 from dpip.features.snapshots.importing import BadSnapshot, MissingBlocks, files_of, verified
-from dpip.features.snapshots.updates import Listing, check_blocks, read_update
+from dpip.features.snapshots.updates import SnapshotListing, check_blocks, read_update
 from dpip.ipfs import CID
 from dpip.simple.filenames import is_distribution_of
 from dpip.store.archives.content_store import NotInStore, opened, with_file_errors
@@ -53,7 +53,8 @@ def show_snapshot(config: Settings, args: argparse.Namespace) -> None:
     else:
         root = named_snapshot(args.snapshot).root
         with reading.opened(config, args.snapshot) as blocks:
-            snapshot, base = Listing(CID.parse(root), None, public_files(blocks, root), []), None
+            snapshot = SnapshotListing(CID.parse(root), None, public_files(blocks, root), [])
+        base = None
     files = [*snapshot.public, *snapshot.private]
     mention_repositories(files)
     covers = coverage_of(files)
@@ -86,7 +87,9 @@ def show_snapshot(config: Settings, args: argparse.Namespace) -> None:
             sys.stderr.write(f"The private packages of the base have the CID {base.private_root}\n")
 
 
-def _check_file(config: Settings, path: Path, *, quiet: bool) -> tuple[Listing, Listing | None]:
+def _check_file(
+    config: Settings, path: Path, *, quiet: bool
+) -> tuple[SnapshotListing, SnapshotListing | None]:
     """Verify a file as far as this home can; return its snapshot, and its base if it names one."""
     with with_file_errors():
         update = read_update(path)
@@ -114,7 +117,7 @@ def _check_file(config: Settings, path: Path, *, quiet: bool) -> tuple[Listing, 
             f"note: {path} lacks parts that are stored here, so an earlier dpip has probably made"
             " it with --since. It does not name its base, so all packages are listed\n"
         )
-    return Listing(index.root, index.private_root, public, private), None
+    return SnapshotListing(index.root, index.private_root, public, private), None
 
 
 @contextlib.contextmanager
@@ -166,7 +169,7 @@ def public_files(blocks: Blockstore, root: str) -> list[SnapshotFile]:
         ) from None
 
 
-def _cids_as_json(snapshot: Listing) -> dict[str, object]:
+def _cids_as_json(snapshot: SnapshotListing) -> dict[str, object]:
     private_root = None if snapshot.private_root is None else str(snapshot.private_root)
     return {"root": str(snapshot.root), "private_root": private_root}
 

@@ -57,7 +57,7 @@ class Base:
 
 
 @dataclass(frozen=True, slots=True)
-class Listing:
+class SnapshotListing:
     """The CIDs of a snapshot, and the files that its pages list."""
 
     root: CID
@@ -70,7 +70,7 @@ class Listing:
         public = [(file, False) for file in sorted(self.public)]
         return public + [(file, True) for file in sorted(self.private)]
 
-    def rows_not_in(self, other: Listing) -> list[tuple[SnapshotFile, bool]]:
+    def rows_not_in(self, other: SnapshotListing) -> list[tuple[SnapshotFile, bool]]:
         """Return those of `rows` that another snapshot lacks."""
         others = set(other.rows())
         return [row for row in self.rows() if row not in others]
@@ -80,8 +80,8 @@ class Listing:
 class Update:
     """What the file of an update says about its snapshot and its base."""
 
-    snapshot: Listing
-    base: Listing
+    snapshot: SnapshotListing
+    base: SnapshotListing
 
 
 def base_in_file(path: Path, stored: Blockstore) -> Base:
@@ -154,13 +154,13 @@ def read_update(path: Path) -> Update | None:
         return Update(_listing(path, blocks, blocks.roots), _listing(path, blocks, base_roots))
 
 
-def _listing(path: Path, blocks: Blockstore, roots: Sequence[CID]) -> Listing:
+def _listing(path: Path, blocks: Blockstore, roots: Sequence[CID]) -> SnapshotListing:
     root = roots[0].to_v1()
     public = files_on_pages(path, blocks, root)
     if len(roots) == 1:
-        return Listing(root, None, public, [])
+        return SnapshotListing(root, None, public, [])
     private_root = roots[1].to_v1()
-    return Listing(root, private_root, public, files_on_pages(path, blocks, private_root))
+    return SnapshotListing(root, private_root, public, files_on_pages(path, blocks, private_root))
 
 
 def check_blocks(path: Path) -> None:

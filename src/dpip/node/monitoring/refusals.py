@@ -379,7 +379,7 @@ class Refusals:
             if refusal.is_missing and not (source and source.url):
                 if source is not None:
                     message = (
-                        f"{name} is a private name here, so PyPI is not asked for it, and"
+                        f"{name} does not come from PyPI, because it is a private name here, and"
                         " no upload or snapshot has what is wanted"
                     )
                     return Refusal(name, refusal.error, message, "see `dpip private list`")
