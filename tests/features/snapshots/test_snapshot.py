@@ -162,11 +162,11 @@ def test_an_import_keeps_what_another_command_has_changed_meanwhile(
 def test_an_interrupted_import_can_be_removed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def interrupt(*_: object) -> None:
+    def interrupt(*_: object, **_options: object) -> None:
         raise KeyboardInterrupt
 
     root = export(path := tmp_path / "a.car", [OIL]).root
-    monkeypatch.setattr(commands, "compare_with_index", interrupt)
+    monkeypatch.setattr(commands, "compare_and_warn", interrupt)
     assert main(["snapshot", "use", str(path)]) != 0
     assert read(root, FILE_LIST)
     assert main(["snapshot", "remove", str(path)]) == 0
@@ -237,7 +237,7 @@ def test_a_later_snapshot_has_only_what_is_new(use: Use, tmp_path: Path) -> None
     assert (tmp_path / "b.car").stat().st_size < len(NEW_LAMP.content) / 20
     before = state()
     error = use(tmp_path / "b.car", code=1)
-    assert "b.car is incomplete: the page of oil is missing" in error
+    assert f"b.car is an update, and its base is not stored here: {first}" in error
     assert "--since" in error
     assert state() == before
     use(tmp_path / "a.car")
@@ -578,9 +578,7 @@ def test_the_printed_cids_cover_the_private_packages(
     use: Use, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     made = export(path := tmp_path / "a.car", [LAMP], [SECRET])
-    assert (
-        use(path, "--include-private") == f"{made.root}\n{made.private_root} (private packages)\n"
-    )
+    assert use(path, "--include-private") == f"{made.root}\n{made.private_root}\n"
     assert main(["snapshot", "show", str(path), "--json"]) == 0
     printed = capsys.readouterr()
     assert json.loads(printed.out)["private_root"] == str(made.private_root)
