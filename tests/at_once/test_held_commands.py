@@ -10,8 +10,8 @@ from tests.at_once.commands import DISTURBING, LARGE, LONG, SMALL, Command
 from tests.features.snapshots.exporting import export
 from tests.lib.waiting import until
 
-from dpip.features.snapshots.commands import _verified
 from dpip.features.snapshots.importing import store_index
+from dpip.features.snapshots.showing import verified_file
 from dpip.home import Home
 from dpip.store.archives.content_store import opened
 from dpip.store.databases import Databases
@@ -146,7 +146,7 @@ def test_an_import_keeps_the_files_that_it_has_stored_so_far(user, tmp_path):
     car = tmp_path / "shop.car"
     export(car, [SMALL, LARGE])
     with opened(user.data) as archives, Databases(user.data) as databases:
-        with _verified(car, archives, databases, quiet=True) as snapshot:
+        with verified_file(car, archives, databases, quiet=True) as snapshot:
             store_index(
                 archives, databases.catalog, snapshot, lambda *_: DISTURBING["gc"].run(user, car)
             )

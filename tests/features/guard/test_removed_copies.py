@@ -15,7 +15,7 @@ from tests.lib.programs import require
 from tests.lib.waiting import until
 from tests.lib.wheels import wheel
 
-from dpip.features.guard.policy.store import GuardHistory
+from dpip.features.guard.policy.store import _INSTALLS, GuardHistory
 from dpip.home import Home
 
 pytestmark = pytest.mark.process
@@ -58,6 +58,21 @@ def test_whoever_has_moved_on_before_the_block_gets_no_alarm(user: Machine) -> N
     assert (state(user), alarms(user)) == ("gone", [])
 
 
+def test_an_earlier_removal_says_nothing_about_a_later_download(user: Machine) -> None:
+    user.dpip("install", "lamp==1.0")
+    user.dpip("download", "lamp==2.0", "-d", "elsewhere")
+    user.dpip("block", "lamp==2.0", "--why", "steals")
+    assert (state(user), alarms(user)) == ("downloaded", ["blocked-served"])
+
+
+def test_a_project_that_has_moved_is_not_taken_for_repaired(user: Machine) -> None:
+    user.dpip("install", "lamp==1.0", "--target", "shop/site")
+    user.dpip("block", "lamp==1.0", "--why", "steals")
+    assert state(user, "lamp==1.0") == "installed"
+    (user.project / "shop").rename(user.home / "shop-old")
+    assert (state(user, "lamp==1.0"), alarms(user)) == ("downloaded", ["blocked-served"])
+
+
 def test_an_environment_that_cannot_be_read_counts_as_unchanged(user: Machine) -> None:
     user.dpip("block", "lamp==2.0", "--why", "steals")
     shutil.rmtree(environment := user.project / ".venv")
@@ -93,11 +108,18 @@ def test_the_folder_of_poetry_is_searched_although_dpip_was_never_used_there(
     assert state(machine) == "installed"
 
 
-def test_a_history_of_the_first_format_keeps_its_downloads(tmp_path: Path) -> None:
+@pytest.mark.parametrize("version", [1, 2])
+def test_a_history_of_an_earlier_format_keeps_its_downloads(tmp_path: Path, version: int) -> None:
     with closing(GuardHistory(tmp_path)) as history:
         history.add(["lamp"], {("key", "alice"): 1.0})
     with closing(sqlite3.connect(Home(tmp_path).download_history)) as database:
-        database.executescript("DROP TABLE installs; PRAGMA user_version=1")
+        database.executescript(
+            "CREATE TABLE old AS SELECT key, client, since FROM downloads; DROP TABLE downloads;"
+            "CREATE TABLE downloads (key, client, since, UNIQUE (key, client));"
+            "INSERT INTO downloads SELECT * FROM old; DROP TABLE old; DROP TABLE installs;"
+            f"{_INSTALLS if version == 2 else ''} PRAGMA user_version={version}"
+        )
     with closing(GuardHistory(tmp_path)) as history:
-        assert history.downloads(["key"]) == [("key", "alice", 1.0)]
+        history.add([], {("key", "alice"): 2.0})
+        assert history.downloads(["key"]) == [("key", "alice", 1.0, 2.0)]
         assert history.installs("lamp") == []

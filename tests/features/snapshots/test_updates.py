@@ -119,3 +119,17 @@ def test_an_update_of_an_earlier_dpip_is_said_to_lack_its_base(tmp_path: Path) -
     with pytest.raises(MissingBlocks) as refused:
         export(tmp_path / "c.car", [OIL], since=old)
     assert "an update that an earlier dpip has written" in refused.value.hint
+
+
+def test_no_update_is_written_if_nothing_has_changed(index: FixtureIndex, tmp_path: Path) -> None:
+    index.add("lamp", LAMP)
+    (wanted := tmp_path / "requirements.txt").write_text("lamp\n")
+    home, first, second = tmp_path / "maker", tmp_path / "a.car", tmp_path / "b.car"
+    with node(home, "--index-url", index.url):
+        create(home, wanted, "-o", first)
+        arguments = map(str, (wanted, "-o", second, "--since", first))
+        again = dpip("snapshot", "create", *arguments, DPIP_HOME=str(home))
+    assert (again.returncode, second.exists()) == (1, False)
+    assert "nothing has changed" in again.stderr
+    snapshot(tmp_path / "site", "use", first)
+    assert "in use already" in snapshot(tmp_path / "site", "use", first).stderr

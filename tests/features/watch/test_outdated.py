@@ -132,6 +132,13 @@ def test_a_line_that_cannot_be_read_is_no_good_news():
     assert "missing.txt" in done.stderr
 
 
+def test_a_locked_repository_is_named_as_not_checked():
+    lock = 'lock-version = "1.0"\ncreated-by = "pip"\n[[packages]]\nname = "rug"\nversion = "1"\n'
+    lock += f'vcs = {{ type = "git", url = "https://git.example/rug", commit-id = "{"a" * 40}" }}\n'
+    write({"pylock.toml": lock})
+    assert "not checked in pylock.toml: rug (from git)" in dpip("outdated").stderr
+
+
 def test_one_line_names_all_that_is_not_pinned():
     needs = "dependencies = ['lamp==1.0', 'desk']\n"
     extras = "[project.optional-dependencies]\na = ['rug']\nb = ['rug']\n"

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.base.errors import DpipError
+from dpip.cache.files.fetchers import is_plain_http
 from dpip.cache.files.metadata_files import wait_for_write
 from dpip.simple.provenance import Provenance
 from dpip.simple.repository import FileNotFound, NotStored, UpstreamInvalid
@@ -56,17 +57,22 @@ class ProvenanceStore:
             raise NotStored(
                 f"the provenance of {record.filename} is not stored, and the node is offline"
             )
-        body = await self._host_of(record).read(url, MAX_SIZE)
+        host = self._host_of(record)
+        body = await host.read(url, MAX_SIZE)
         try:
             _decoder.decode(body)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
             raise UpstreamInvalid(f"{url} is not a provenance object: {error}") from None
-        await wait_for_write(self._catalog.put_provenance(record, body))
+        # It has no hash, so anybody on the way to a server without HTTPS could have made it up.
+        if not is_plain_http(host):
+            await wait_for_write(self._catalog.put_provenance(record, body))
         return body
 
     async def prefetch(self, record: FileRecord) -> None:
         """Store the provenance of a downloaded file, if it is available."""
         if not (record.provenance or "").startswith(("https://", "http://")):
+            return
+        if is_plain_http(self._host_of(record)):
             return
         try:
             await self.get(record.key, record.filename)

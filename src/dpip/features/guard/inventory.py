@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import socket
 import time
 from pathlib import Path
@@ -32,6 +33,9 @@ if TYPE_CHECKING:
     from dpip.features.guard.team_downloads import TeamDownloads
     from dpip.settings import Settings
 
+_CLOCK_SLACK = 0.1
+"""Seconds by which the time of a folder may lag behind the clock."""
+
 
 class Holding(msgspec.Struct, frozen=True):
     """A copy of a release.
@@ -46,6 +50,8 @@ class Holding(msgspec.Struct, frozen=True):
     kind: str
     where: str
     since: float
+    latest: float = 0.0
+    """When it was last downloaded, or last installed before its removal; 0 if that is not known."""
 
     @property
     def version(self) -> str:
@@ -84,14 +90,19 @@ class Holding(msgspec.Struct, frozen=True):
 def remaining(copies: Iterable[Holding]) -> list[Holding]:
     """Return those copies of one node that its own machine may still have outside the store.
 
-    A download counts until an environment that had its release lacks it.
+    A download counts until an environment that has got its release since then lacks it.
     """
     copies = list(copies)
-    removed = {copy.release for copy in copies if copy.kind == "removed"}
+    removed = [copy for copy in copies if copy.kind == "removed"]
+
+    def is_accounted_for(download: Holding) -> bool:
+        installs = (copy.latest for copy in removed if copy.release == download.release)
+        return any(download.latest <= installed_at + _CLOCK_SLACK for installed_at in installs)
+
     return [
         copy
         for copy in copies
-        if copy.kind == "installed" or (copy.is_own_download and copy.release not in removed)
+        if copy.kind == "installed" or (copy.is_own_download and not is_accounted_for(copy))
     ]
 
 
@@ -123,11 +134,12 @@ class Inventory:
         if requests or downloads:
             self.history.add(requests, downloads)
 
-    def note_installed(self, copies: Iterable[Copy]) -> None:
+    def note_installed(self, copies: Iterable[Copy], *, are_new: bool) -> None:
         """Remember what a command has found installed, so that its removal will show."""
-        # Archives have no tags.
         now = time.time()
-        self.history.add_installs([(x.project, x.version, x.place, now) for x in copies if x.tags])
+        # Archives have no tags.
+        rows = [(copy.project, copy.version, copy.place, now) for copy in copies if copy.tags]
+        self.history.add_installs(rows, is_exact=are_new)
 
     def who_has(self, subject: Subject) -> list[Holding]:
         """Return the copies in this home, in its environments, and at its clients."""
@@ -155,7 +167,7 @@ class Inventory:
         current = list(installations(sorted(folders), name))
         with contextlib.suppress(DpipError):  # On a full disk, the copies still have to be found.
             rows = [(name, version, folder, since) for folder, version, since, _ in current]
-            self.history.add_installs(rows)
+            self.history.add_installs(rows, is_exact=True)
         for folder, version, since, info in current:
             is_copy = subject.covers(version)
             if subject.sha256:
@@ -171,16 +183,22 @@ class Inventory:
 
         present = {(version, folder) for folder, version, _, _ in current}
         subjects = list(releases.values()) if subject.sha256 else [subject]
-        for version, folder, since in earlier:
-            if (version, folder) not in present and any(x.covers(version) for x in subjects):
+        for version, folder, since, latest in earlier:
+            is_missing = (version, folder) not in present
+            # Without its parent, an environment may have moved, or its disk may be unplugged.
+            is_in_reach = os.path.lexists(Path(folder).parent)
+            if is_missing and is_in_reach and any(x.covers(version) for x in subjects):
                 kind = "installed" if is_unreadable(folder) else "removed"
-                yield self._holding(Subject(name, version), kind, folder, since)
+                yield self._holding(Subject(name, version), kind, folder, since, latest)
 
-        for key, client, since in self.history.downloads(releases):
-            yield self._holding(releases[key], "downloaded", client, since)
+        for key, client, since, latest in self.history.downloads(releases):
+            yield self._holding(releases[key], "downloaded", client, since, latest)
 
-    def _holding(self, release: Subject, kind: str, where: str, since: float) -> Holding:
-        return Holding(self._settings.name, socket.gethostname(), str(release), kind, where, since)
+    def _holding(
+        self, release: Subject, kind: str, where: str, since: float, latest: float = 0.0
+    ) -> Holding:
+        node, machine = self._settings.name, socket.gethostname()
+        return Holding(node, machine, str(release), kind, where, since, latest)
 
 
 def _may_be_from(info: Path, filename: str) -> bool:

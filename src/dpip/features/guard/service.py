@@ -345,7 +345,7 @@ class GuardService(Service, Explainer):
         judge, given = await self.judge(), [Copy(*each) for each in copies]
         # A full disk must not keep the judgements from the user.
         with contextlib.suppress(DpipError):
-            await asyncio.to_thread(self.inventory.note_installed, given)
+            await asyncio.to_thread(self.inventory.note_installed, given, are_new=are_new)
         return await asyncio.to_thread(judge.examine, given, seen_at, are_new=are_new)
 
     async def _cooldown(self) -> float:

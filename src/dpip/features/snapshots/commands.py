@@ -274,6 +274,11 @@ def _import(config: Settings, path: Path, args: argparse.Namespace) -> VerifiedI
     ):
         _check_private(path, index.private, databases, is_wanted=args.include_private)
         _check_new_uploads(config, index.private, databases, args.allow_project)
+        pin = import_pin(index.root, index.private_root)
+        if pin.name in archives.pins.names_of(index.root) and not args.quiet:
+            sys.stderr.write(
+                "note: this snapshot is in use already, so removing an earlier file of it ends it\n"
+            )
         confidential.accept(config, index.blocks, index.root)
         for each in index.private:
             file = each.file

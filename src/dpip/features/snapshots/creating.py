@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from packaging.version import Version
 
-from dpip.base.errors import OutputNotWritable, UsageError
+from dpip.base.errors import DpipError, OutputNotWritable, UsageError
 from dpip.base.files import output
 from dpip.base.git.sources import is_repository_archive
 from dpip.base.secrets.url_secrets import hide_secrets
@@ -247,6 +247,12 @@ def _create_car(config: Settings, args: argparse.Namespace, claim: FileClaim) ->
                 progress.show,
                 contents.seeds,
                 is_confidential=is_restricted,
+            )
+        if base is not None and list(snapshot.roots) == list(base.outlines):
+            # Both files would stand for one snapshot, and removing the earlier one would end it.
+            raise DpipError(
+                f"nothing has changed since {args.since}, so no update is written",
+                hint="keep that snapshot in use",
             )
         written = None
         if args.output is not None:

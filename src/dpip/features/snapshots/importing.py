@@ -291,6 +291,8 @@ def _of_project(
         with blaming(path, file.filename):
             cid, sha256 = _entry(entries, file.filename), file.sha256 or ""
             listed = SnapshotFile(name, file.filename, sha256, unixfs.size(blocks, cid))
+            if file.size not in {None, listed.size}:
+                raise _forged(path, f"the page of {name} gives another size for {file.filename}")
             if (metadata := entries.get(f"{file.filename}.metadata")) is not None:
                 unixfs.size(blocks, metadata)  # fails for a directory, which could hide files
         yield listed, cid, metadata

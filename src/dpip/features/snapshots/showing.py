@@ -46,6 +46,10 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
 
 
+class MissingBase(MissingBlocks):
+    """An update lacks blocks, and the home does not have the snapshot that it is based on."""
+
+
 def show_snapshot(config: Settings, args: argparse.Namespace) -> None:
     """Run the command."""
     if is_file(args.snapshot):
@@ -103,9 +107,7 @@ def _check_file(
         ):
             public = [listed.file for listed in index.public]
             private = [listed.file for listed in index.private]
-    except MissingBlocks:
-        if update is None:
-            raise
+    except MissingBase:
         sys.stderr.write(
             "note: the file is intact, but its base is not stored here; its packages are checked"
             " against their hashes when it is imported\n"
@@ -131,9 +133,10 @@ def verified_file(
             with verified(path, archives, private_files, progress.show) as index:
                 yield index
         except MissingBlocks:
-            if (update := read_update(path)) is None:
+            update = read_update(path)
+            if update is None or archives.pins.names_of(update.base.root):
                 raise
-            raise MissingBlocks(
+            raise MissingBase(
                 f"{path} is an update, and its base is not stored here: {update.base.root}",
                 hint="run `dpip snapshot use` with that snapshot first, or ask for a file that is"
                 " made without --since",

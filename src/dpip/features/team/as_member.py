@@ -178,6 +178,8 @@ class MemberRole:
         """Add to an error that the team server is down. A member may have no other source."""
         if error.is_of_team_server or self._client.is_connected or self._core.settings.offline:
             return error
+        if not self._core.index.upstream.health.is_down:
+            return error  # An index has answered, and the tool may have to ask it again.
         explained = error.with_headers({})
         explained.message = _with_problem(error.message, self._client.why_not())
         explained.is_of_team_server = True

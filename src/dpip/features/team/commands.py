@@ -131,6 +131,11 @@ class _JoinPlan:
     about_other_index: str
     """A warning if the home keeps another index than the team's."""
 
+    @property
+    def is_server_up(self) -> bool:
+        """Whether the rules are the server's answer, and not stored ones, which name no index."""
+        return bool(self.answer.index)
+
 
 def _join(args: argparse.Namespace) -> Result:
     # The node that is started below must not take it from here: `leave` could not undo that.
@@ -142,6 +147,8 @@ def _join(args: argparse.Namespace) -> Result:
 
     record = SetupRecord.of(loaded.home)
     rules, overridden = _become_member(plan, loaded, record)
+    if plan.is_server_up:
+        asyncio.run(_report_joining(plan, loaded))
     done = None
     if plan.setup is not _Setup.NONE:
         is_new = plan.setup is _Setup.NEW
@@ -223,6 +230,14 @@ def _become_member(
         if plan.stores_token or loaded.team or plan.index_to_switch_to is not None:
             config.apply(home, "team", before)
     return rules, overridden
+
+
+async def _report_joining(plan: _JoinPlan, loaded: Settings) -> None:
+    """Have the server list this machine from now on, although its node may not start soon."""
+    serial = plan.answer.serial
+    with suppress(TeamError):
+        async with aclosing(TeamClient(plan.invitation, loaded)) as client:
+            await client.ask(AskRules(serial, machine_name(loaded), stored=serial))
 
 
 def _describe_join(
@@ -455,11 +470,6 @@ async def _ask_rules(invitation: Invitation, loaded: Settings) -> RulesAnswer:
             teams = Teams(stack.enter_context(Databases(loaded.home)).state)
         async with aclosing(TeamClient(invitation, loaded)) as client:
             answer = await ask_for_rules(client, AskRules(), teams)
-            if isinstance(answer, RulesAnswer):
-                # The server lists the machine from now on, although its node may not start soon.
-                with suppress(TeamError):
-                    serial = answer.serial
-                    await client.ask(AskRules(serial, machine_name(loaded), stored=serial))
     if not isinstance(answer, RulesAnswer):
         raise TeamError(f"the team server {invitation.url} has sent no rules")
     return answer

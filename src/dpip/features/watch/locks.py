@@ -116,6 +116,8 @@ def read_locked(path: Path, files: ProjectFiles, settings: Settings) -> WatchedL
         omissions = _omissions(parts, {pin.name for pin in pins})
     else:
         pins = list(_lock_pins(project, needs.indexes))
+        if from_git := sorted({row.name for row in project.lock.packages if row.repository}):
+            omissions = [f"{short_list(from_git)} (from git)"]
     if not (pins or files.text(path).strip()):
         raise UsageError(f"{path} is empty", hint="lock the project again")
 

@@ -154,7 +154,8 @@ def _who_has(args: argparse.Namespace, loaded: Settings) -> Result:
     if states:
         lines.append(
             f"Still installed at {states['installed']}, only seen as a download at"
-            f" {states['downloaded']}, gone at {states['gone']}."
+            f" {states['downloaded']}, gone at {states['gone']},"
+            f" no answer from {len(holdings['unanswered'])}."
         )
     if states["installed"] or states["downloaded"]:
         lines.append("In each project that has it, `dpip outdated` says how to replace it.")

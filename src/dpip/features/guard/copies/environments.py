@@ -112,7 +112,8 @@ def installations(folders: Iterable[Path], name: str) -> Iterator[tuple[str, str
 def is_unreadable(folder: str) -> bool:
     """Return whether an environment may still exist, but cannot be searched."""
     try:
-        os.scandir(folder).close()
+        for place in (Path(folder), *Path(folder).glob("lib*/py*/*-packages")):
+            os.scandir(place).close()
     except OSError as error:
         return not isinstance(error, FileNotFoundError)
     return False

@@ -46,16 +46,21 @@ CREATE TABLE IF NOT EXISTS alarms (
 );
 CREATE INDEX IF NOT EXISTS alarms_by_time ON alarms (since);
 """
+_LATEST_TIMES = """
+ALTER TABLE downloads ADD COLUMN latest REAL NOT NULL DEFAULT 0;
+ALTER TABLE installs ADD COLUMN latest REAL NOT NULL DEFAULT 0;
+"""
 _FORMAT = DatabaseFormat(
-    2,
-    lambda: _HISTORY + _INSTALLS,
+    3,
+    lambda: _HISTORY + _INSTALLS + _LATEST_TIMES,
     ("requests", "downloads", "alarms", "installs"),
     synchronous="NORMAL",
-    migrations={2: Migration(_INSTALLS)},
+    migrations={2: Migration(_INSTALLS), 3: Migration(_LATEST_TIMES)},
 )
 MAX_DOWNLOADS = 1_000_000
 MAX_INSTALLS = 200_000
 MAX_ALARMS = 1000
+_AGAIN = "ON CONFLICT ({}) DO UPDATE SET latest = max(latest, excluded.latest)"
 _LATEST = "SELECT body, max(at) FROM rulings {} GROUP BY topic"
 _NAME = "json_extract(CAST(body AS TEXT), '$.subject.name')"
 
@@ -149,7 +154,8 @@ class GuardHistory:
             # Nothing reads the column `count`.
             connection.executemany("INSERT OR IGNORE INTO requests VALUES (?,0)", zip(requests))
             rows = [(*pair, since) for pair, since in downloads.items()]
-            connection.executemany("INSERT OR IGNORE INTO downloads VALUES (?,?,?)", rows)
+            again = _AGAIN.format("key, client")
+            connection.executemany(f"INSERT INTO downloads VALUES (?1,?2,?3,?3) {again}", rows)
             connection.execute(
                 "DELETE FROM downloads WHERE rowid <= (SELECT max(rowid) FROM downloads) - ?",
                 (MAX_DOWNLOADS,),
@@ -162,25 +168,32 @@ class GuardHistory:
             OR EXISTS (SELECT 1 FROM installs WHERE project = value)"""
         return {name for (name,) in self._read(query, msgspec.json.encode(list(names)).decode())}
 
-    def downloads(self, keys: Iterable[str]) -> list[tuple[str, str, float]]:
-        """Return (file key, client, time) of each client's first download of these files."""
+    def downloads(self, keys: Iterable[str]) -> list[tuple[str, str, float, float]]:
+        """Return (file key, client, first time, latest time) of the downloads of some files."""
         query = "SELECT * FROM downloads WHERE key IN (SELECT value FROM json_each(?))"
         return self._read(query, msgspec.json.encode(list(keys)).decode())
 
-    def add_installs(self, rows: Sequence[tuple[str, str, str, float]]) -> None:
-        """Add (project, version, environment, time) of installed packages. The first time stays."""
+    def add_installs(self, rows: Sequence[tuple[str, str, str, float]], *, is_exact: bool) -> None:
+        """Add (project, version, environment, time) of installed packages.
+
+        Unless the time `is_exact`, it only says when the package was seen, and a known one stays.
+        """
         if not rows:
             return
         with self._transaction() as connection:
-            connection.executemany("INSERT OR IGNORE INTO installs VALUES (?,?,?,?)", rows)
+            again = (
+                _AGAIN.format("project, version, place") if is_exact else "ON CONFLICT DO NOTHING"
+            )
+            connection.executemany(f"INSERT INTO installs VALUES (?1,?2,?3,?4,?4) {again}", rows)
             connection.execute(
                 "DELETE FROM installs WHERE rowid <= (SELECT max(rowid) FROM installs) - ?",
                 (MAX_INSTALLS,),
             )
 
-    def installs(self, project: str) -> list[tuple[str, str, float]]:
-        """Return (version, environment, time) wherever a project has ever been seen installed."""
-        return self._read("SELECT version, place, since FROM installs WHERE project=?", project)
+    def installs(self, project: str) -> list[tuple[str, str, float, float]]:
+        """Return (version, environment, first time, latest time) of a project's known installs."""
+        query = "SELECT version, place, since, latest FROM installs WHERE project=?"
+        return self._read(query, project)
 
     def set_alarms(self, project: str, alarms: Sequence[Notice], now: float) -> list[Notice]:
         """Replace the alarms of a project, one of a kind for each release; return the new ones."""
