@@ -1,4 +1,4 @@
-"""Reads a user's project as its own tool does. Commands apply their policy to that one value.
+"""Reads a user's project as its own tool does, and returns it as one value for all commands.
 
     project = projects.read(Path("pyproject.toml"))
     project.root, project.members, project.requirements, project.lock, project.python
@@ -9,8 +9,8 @@
 collects the requirements of several files, as for `dpip resolve`. The syntax of files is in
 `resolver/formats/`.
 
-Before a command starts a tool, it imports `files.py`, `indexes.py` and the modules of the tools. So
-those do without the solver and `packaging`.
+A command imports `files.py`, `indexes.py` and the modules of the tools before it starts a tool. So
+these modules import neither the solver nor `packaging`, which are slow to load.
 """
 
 from __future__ import annotations

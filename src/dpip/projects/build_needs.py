@@ -62,12 +62,13 @@ _DOWNLOADS = re.compile(r"fetch_build_egg|urlopen|urlretrieve|\bpip\b.{0,4}insta
 
 
 class BuildNeeds(NamedTuple):
-    """The requirements of a build. `doubt` says why there may be more; empty if there are not."""
+    """The requirements of a build, and how certain dpip is that there are no others."""
 
     requires: tuple[UserRequirement, ...]
-    doubt: str = ""
+    doubt: str | None = None
+    """Why the build may fetch more; None if it certainly does not."""
     repositories: tuple[Requirement, ...] = ()
-    """The requirements on git repositories, which are not among the others."""
+    """The requirements on git repositories, which are not in `requires`."""
     optional: frozenset[str] = frozenset()
     """The names among `requires` that the project does not list, but its backend may ask for."""
     plugin_groups: tuple[str, ...] = ()
@@ -80,7 +81,7 @@ def build_files(folder: Path, files: ProjectFiles) -> dict[str, str]:
 
 
 def build_files_in_archive(path: Path, filename: str) -> dict[str, str]:
-    """Return the same for a source archive. Raises BadMetadata."""
+    """Return the texts of the `BUILD_FILES` in a source archive, by name. Raises BadMetadata."""
     try:
         found = read_source(path, BUILD_FILES)
     except InvalidArchive as error:
@@ -91,10 +92,10 @@ def build_files_in_archive(path: Path, filename: str) -> dict[str, str]:
 def build_needs(
     texts: Mapping[str, str], where: str, sourced: Collection[str] | None = ()
 ) -> BuildNeeds:
-    """Read those of the `BUILD_FILES` that a project has. Raises DpipError for invalid ones.
+    """Return what a build needs, from the texts of its `BUILD_FILES`. Raises DpipError.
 
-    `sourced` are the names that its workspace takes from a certain place. It is None for a source
-    archive, whose `tool.uv.sources` no tool obeys.
+    `sourced` are the names that the project's workspace takes from a certain place. It is None for
+    a source archive, whose `tool.uv.sources` no tool obeys.
     """
     text = texts.get(PROJECT_FILE, "")
     requires = build_requires(text, where)
@@ -112,35 +113,41 @@ def build_needs(
         requirements_txt.parse_requirement(line, working_directory=".", origin=where)
         for line in (*system.requires, *(more or ()))
     ]
-    requires += tuple(each for each in listed[len(system.requires) :] if not each.requirement.url)
+    added = listed[len(system.requires) :]
+    requires += tuple(given for given in added if not given.requirement.url)
     if backend not in KNOWN_BACKENDS or system.backend_path:
         reasons.append(f"the backend {system.backend}")
-    wanted = [each.requirement for each in listed]
-    unknown = [x.name or "a URL" for x in wanted if x.url or x.name not in KNOWN_REQUIREMENTS]
+    wanted = [given.requirement for given in listed]
+    unknown = [
+        requirement.name or "a URL"
+        for requirement in wanted
+        if requirement.url or requirement.name not in KNOWN_REQUIREMENTS
+    ]
     if _has_build_code(texts, document) or any(requirement.url for requirement in wanted):
         reasons += unknown
     reasons += filter(_PLUGIN_NAME.search, unknown)
     if backend == "hatchling":
         reasons += _hatch_hooks(table(document, "tool", "hatch"))
         reasons += {"hatch.toml"} & texts.keys()
-    if backend == "pdm" and ("pdm_build.py" in texts or {"custom-hook", "run-setuptools"} & {*pdm}):
+    has_pdm_hook = "pdm_build.py" in texts or "custom-hook" in pdm or "run-setuptools" in pdm
+    if backend == "pdm" and has_pdm_hook:
         reasons.append("a hook of pdm")
     if backend == "poetry" and table(document, "tool", "poetry").get("build"):
         reasons.append("the build script")
     elsewhere: set[str] = set()
     if sourced is not None:
         elsewhere.update(map(normalize, (*sourced, *table(document, "tool", "uv", "sources"))))
-    if any(each.requirement.name in elsewhere for each in listed):
+    if any(requirement.name in elsewhere for requirement in wanted):
         # dpip does not follow the sources of builds, and an index may have a stranger's package.
-        requires = tuple(each for each in requires if each.requirement.name not in elsewhere)
+        requires = tuple(given for given in requires if given.requirement.name not in elsewhere)
         reasons.append("a requirement in tool.uv.sources")
     plugin_groups = _PLUGIN_GROUPS.get(backend, ()) if unknown and not reasons else ()
     if plugin_groups:
         reasons += unknown
     guessed = {line.partition(";")[0] for line in HOOK_REQUIRES.get(backend, ())}
     optional = frozenset(guessed.difference(requirement.name for requirement in wanted))
-    doubt = f"the build of {where} may fetch more, through {reasons[0]}" if reasons else ""
-    from_git = (each.requirement for each in listed if each.requirement.url.startswith("git+"))
+    doubt = f"the build of {where} may fetch more, through {reasons[0]}" if reasons else None
+    from_git = (requirement for requirement in wanted if requirement.url.startswith("git+"))
     return BuildNeeds(requires, doubt, tuple(from_git), optional, plugin_groups)
 
 
@@ -188,13 +195,15 @@ def _setup_requires(texts: Mapping[str, str]) -> list[str] | None:
         with warnings.catch_warnings(action="ignore"):
             tree = ast.parse(code)
         calls = setup_calls(tree)
-        given = [each for call in calls for each in call.keywords]
-        if (code and not calls) or _DOWNLOADS.search(code) or not all(each.arg for each in given):
+        keywords = [keyword for call in calls for keyword in call.keywords]
+        has_unpacked_arguments = any(keyword.arg is None for keyword in keywords)
+        if (code and not calls) or _DOWNLOADS.search(code) or has_unpacked_arguments:
             return None
-        for keyword in (each for each in given if each.arg == "setup_requires"):
-            literal = ast.literal_eval(keyword.value) or []
-            requirements += [literal] if isinstance(literal, str) else map(str, literal)
+        for keyword in keywords:
+            if keyword.arg == "setup_requires":
+                literal = ast.literal_eval(keyword.value) or []
+                requirements += [literal] if isinstance(literal, str) else map(str, literal)
     except (configparser.Error, SyntaxError, ValueError, TypeError, MemoryError, RecursionError):
         return None
-    lines = (line.partition("#")[0].strip() for each in requirements for line in each.splitlines())
+    lines = (line.partition("#")[0].strip() for text in requirements for line in text.splitlines())
     return [line for line in lines if line]

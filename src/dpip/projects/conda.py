@@ -118,18 +118,18 @@ class EnvironmentFiles(ProjectFiles):
 
 
 def pip_section(text: str, where: str) -> str:
-    """Return the section as a requirements file with the same line numbers. Raises UsageError."""
+    """Return the `pip:` section as requirements, keeping line numbers. Raises UsageError."""
     root = yaml.root_of(text, where)
     lines: list[str] = []
+    dependencies = yaml.items(yaml.value(root, "dependencies"))
+    sections = filter(None, (yaml.value(entry, "pip") for entry in dependencies))
     # An alias can repeat a long section any number of times.
-    sections = (
-        x for each in yaml.items(yaml.value(root, "dependencies")) if (x := yaml.value(each, "pip"))
-    )
     for section in dict.fromkeys(sections):
         for node in dict.fromkeys(yaml.items(section)):
             if not isinstance(node.value, str):
                 raise UsageError(
                     f"{where}, line {node.start_mark.line + 1}: this is not a requirement"
                 )
-            lines += [""] * (node.start_mark.line - len(lines)) + [node.value]
+            lines += [""] * (node.start_mark.line - len(lines))
+            lines.append(node.value)
     return "\n".join(lines)

@@ -28,7 +28,7 @@ _TOO_LARGE = f"it is larger than the limit of {format_limit(MAX_SIZE)}; use seve
 
 
 class ProjectFiles:
-    """Reads files, and remembers which.
+    """Reads the files of projects, and remembers which it has read.
 
     By default these are regular files of this machine. `read_other` returns the bytes of anything
     else, such as a URL or a pipe. With `inside`, all files must be below that folder: any line of
@@ -48,9 +48,9 @@ class ProjectFiles:
     ) -> None:
         self.confines_includes = confines_includes
         self.texts: dict[Path, str] = {}
-        """All regular files that were read."""
+        """The texts of all regular files that were read, by path."""
         self.remote_texts: dict[str, str] = {}
-        """All that `read_url` has returned."""
+        """The texts that `read_url` has returned, by URL."""
         self.has_read_other = False
         self._read_url = read_url
         self._inside = inside and inside.resolve()
@@ -127,7 +127,8 @@ class ProjectFiles:
                 content = self.text(location)
                 if len(content) > MAX_SIZE:
                     raise UsageError(f"cannot read {location}: {_TOO_LARGE}")
-                is_first, size = not size, size + len(content) + INCLUDE_COST
+                is_first = size == 0
+                size += len(content) + INCLUDE_COST
                 if is_first or size <= MAX_SIZE:
                     return content
             raise UsageError(

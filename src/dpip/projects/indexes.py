@@ -1,4 +1,4 @@
-"""The indexes of all tools at once, and who gets the login for one."""
+"""Finds the indexes of all tools at once, and decides which index gets a login."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from dpip.projects.inputs import ProjectInputs
 
 
-_FILES = tuple(dict.fromkeys(name for each in PROJECT_TOOLS for name in each.index_tables))
+_FILES = tuple(dict.fromkeys(name for tool in PROJECT_TOOLS for name in tool.index_tables))
 
 
 def project_indexes(folder: Path) -> list[NamedIndex]:
@@ -44,23 +44,24 @@ def project_indexes(folder: Path) -> list[NamedIndex]:
         indexes = _indexes_in_folder(parent)
         if indexes or os.path.lexists(parent / PROJECT_FILE):
             root = workspace_root(parent.absolute())
-            return indexes + (
-                _indexes_in_folder(root) if root and root != parent.absolute() else []
-            )
+            if root and root != parent.absolute():
+                indexes += _indexes_in_folder(root)
+            return indexes
     return []
 
 
 def _indexes_in_folder(folder: Path) -> list[NamedIndex]:
-    files = {folder / name: read_toml(folder / name) for name in _FILES}
-    found = (
-        x for path in files for each in PROJECT_TOOLS for x in each.declared(path, files[path])
-    )
+    found: list[NamedIndex] = []
+    for name in _FILES:
+        document = read_toml(folder / name)
+        for tool in PROJECT_TOOLS:
+            found += tool.declared(folder / name, document)
     return [index for index in found if index.url]
 
 
 def configured_indexes(folder: Path, environ: Mapping[str, str]) -> list[NamedIndex]:
     """Return the indexes in the variables and the settings of all tools."""
-    return [index for each in PROJECT_TOOLS for index in each.configured(folder, environ)]
+    return [index for tool in PROJECT_TOOLS for index in tool.configured(folder, environ)]
 
 
 def credentials_of(index: NamedIndex, environ: Mapping[str, str]) -> tuple[str, str] | None:
@@ -73,7 +74,7 @@ def credentials_of(index: NamedIndex, environ: Mapping[str, str]) -> tuple[str, 
     if not index.name:
         return None
     tool = BY_NAME[index.tool]
-    if any(login := tool.login(index.name, environ)):
+    if login := tool.login(index.name, environ):
         hosts = _own_hosts(index.name, environ)
         return None if hosts and _host(index.url) not in hosts else login
     stored = tool.stored_login(index.name, environ)
@@ -92,7 +93,7 @@ def _unused_login(index: NamedIndex, environ: Mapping[str, str]) -> str | None:
     tool = BY_NAME.get(index.tool)
     if not (tool and index_root(index.url) and tool.stored_login(index.name, environ)):
         return None
-    if any(tool.login(index.name, environ)) or _host(index.url) in _own_hosts(index.name, environ):
+    if tool.login(index.name, environ) or _host(index.url) in _own_hosts(index.name, environ):
         return None
     if index.login or Credentials([index.url]).find(index.url):
         return None
@@ -104,7 +105,7 @@ def _unused_login(index: NamedIndex, environ: Mapping[str, str]) -> str | None:
 
 
 def _own_hosts(name: str, environ: Mapping[str, str]) -> set[Origin | None]:
-    """Return the hosts of the indexes with a name in the user's own settings."""
+    """Return the hosts that the user's own settings give to the index `name`."""
     # At the root of the file system, tools find no project, and read only the user's files.
     own = [
         *configured_indexes(Path(Path.cwd().anchor), environ),
@@ -112,16 +113,18 @@ def _own_hosts(name: str, environ: Mapping[str, str]) -> set[Origin | None]:
     ]
     # `Acme` and `acme` have the same variables, so they count as one name.
     name = name_in_variables(name)
-    return {_host(each.url) for each in own if each.url and name_in_variables(each.name) == name}
+    named = (index for index in own if name_in_variables(index.name) == name)
+    return {_host(index.url) for index in named if index.url}
 
 
 def credentials_in_variables(folder: Path, environ: Mapping[str, str]) -> dict[str, Login]:
-    """Return the `credentials_of` all indexes that a tool may use in a folder, by their roots."""
+    """Return the logins that the user has set for the indexes of a folder, by the indexes' URLs."""
     # If the project and a variable give the same name to an index, only the variable's may get the
     # password. So those come last.
-    configured = sorted(configured_indexes(folder, environ), key=lambda each: each.file is None)
+    configured = sorted(configured_indexes(folder, environ), key=lambda index: index.file is None)
     by_name = {
-        (x.tool, name_in_variables(x.name)): x for x in (*project_indexes(folder), *configured)
+        (index.tool, name_in_variables(index.name)): index
+        for index in (*project_indexes(folder), *configured)
     }
     return {
         root: Login(*login, index.authenticate)
@@ -131,11 +134,15 @@ def credentials_in_variables(folder: Path, environ: Mapping[str, str]) -> dict[s
 
 
 def credentials_in(indexes: Iterable[NamedIndex]) -> dict[str, Login]:
-    """Return those that are written in or beside URLs, by their roots. No variable is expanded."""
+    """Return the logins that are written in or beside the URLs of indexes, by those URLs."""
     found = {}
     for index in indexes:
-        root = "${" not in f"{index.url}{index.login}" and index_root(index.url)
-        if root and (login := _login(index, split_credentials(index.url)[1] or index.login)):
+        if "${" in f"{index.url}{index.login}":
+            continue  # No variable is expanded here.
+        if (root := index_root(index.url)) is None:
+            continue
+        _, in_url = split_credentials(index.url)
+        if login := _login(index, in_url or index.login):
             found[root] = login
     return found
 
@@ -148,19 +155,19 @@ def check_logins(indexes: Iterable[NamedIndex], environ: Mapping[str, str]) -> N
 
 
 def note_index(index: NamedIndex, inputs: ProjectInputs, environ: Mapping[str, str]) -> NamedIndex:
-    """Return an index with the values of its variables. Note how it is written, and its login."""
+    """Return an index with its variables expanded. Add its login and written URL to `inputs`."""
     real = index.expanded(environ)
     if real.url:
         inputs.written[real.url] = index.url
-    if index_root(real.url) and (
-        login := _login(real, real.login or credentials_of(real, environ))
-    ):
-        inputs.credentials.append(login.url_of(real.url))
+    if index_root(real.url):
+        credentials = real.login or credentials_of(real, environ)
+        if login := _login(real, credentials):
+            inputs.credentials.append(login.url_of(real.url))
     return real
 
 
 def _login(index: NamedIndex, credentials: tuple[str, str] | None) -> Login | None:
-    """Return the login for an index; None if there is nothing to say about it."""
+    """Return the login for an index; None if it has no credentials and no rule about them."""
     login = Login(*(credentials or ("", "")), index.authenticate)
     return None if login == Login() else login
 

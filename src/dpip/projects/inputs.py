@@ -23,7 +23,7 @@ class IgnoredSetting(NamedTuple):
     """A setting that dpip has read, and does not obey."""
 
     text: str
-    """A sentence that names its place."""
+    """A sentence that names the setting and its place."""
     key: str | None = None
     value: Any = None
     severity: Severity = "stop"
@@ -37,7 +37,7 @@ class ProjectInputs(Inputs):
     sources: list[PackageSource] = []
     """Where single packages come from, as in `[tool.uv.sources]`."""
     no_sources: list[str] = []
-    """Names or ":all:"."""
+    """The names of the packages whose sources are ignored, or ":all:"."""
     credentials: list[str] = []
     """URLs of indexes with the credentials for their hosts."""
     index_strategy: IndexStrategy | None = None
@@ -54,7 +54,7 @@ class ProjectInputs(Inputs):
     exclude_newer: float | None = None
     """Seconds since the epoch; files uploaded at or after this time are ignored."""
     exclude_newer_packages: dict[str, float] = {}
-    """The same by normalized name, in place of `exclude_newer`."""
+    """The limits that replace `exclude_newer` for single packages, by normalized name."""
     environments: list[str] = []
     """Markers that limit a universal resolution."""
     required_environments: list[str] = []
@@ -63,7 +63,7 @@ class ProjectInputs(Inputs):
     build_constraints: list[UserRequirement] = []
     """Limits on the versions in build environments."""
     config_settings: list[str] = []
-    """`KEY=VALUE`, for build backends."""
+    """Settings for build backends, each as `KEY=VALUE`."""
     forbids_builds: bool = False
     """Whether uv's settings outside of the projects allow no build at all."""
     no_build_isolation: bool = False
@@ -71,7 +71,7 @@ class ProjectInputs(Inputs):
 
     # `without_builds.py` notes here what it has taken out of the requirements.
     dynamic: list[str] = []
-    """Those of the `problems` that a build of the project would solve."""
+    """The entries of `problems` that a build of the project would solve."""
     repositories: list[Requirement] = []
     """The requirements on git repositories."""
     limits_by_url: list[Requirement] = []
@@ -88,7 +88,8 @@ class ProjectInputs(Inputs):
     def apply(self, option: str, value: str = "") -> None:
         """Obey an option of pip, and note if it replaces the default index of a project."""
         before = self.index_url or value
-        if option == "--index-url" and before != value and (option, before) not in self.index_lines:
+        replaces_default = option == "--index-url" and before != value
+        if replaces_default and (option, before) not in self.index_lines:
             text = (
                 f"the index {bare_url(self.written.get(before, before))} of a project or of uv is"
                 " ignored as the default index: a later input names another one"

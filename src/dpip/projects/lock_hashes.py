@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 _FIRST_KEYS_OF_POETRY = ("dependencies", "dev-dependencies", "extras", "source")
 _KEYS_OF_PROJECT = ("dependencies", "optional-dependencies", "requires-python")
 _NO_CATEGORIES = {"source", "requires", "scripts", "pipfile", "pipenv", "default", "develop"}
-"""All other tables of a Pipfile list packages."""
+"""The tables of a Pipfile that list no packages."""
 _CATEGORIES_IN_LOCK = {"packages": "default", "dev-packages": "develop"}
 
 
@@ -97,7 +97,7 @@ def _texts_of_pdm(document: Table) -> Iterator[str]:
         "optional-dependencies": project.get("optional-dependencies", {}),
         "requires-python": project.get("requires-python", ""),
     }
-    # As pdm 2.29, 2.19 and 2.15 have it.
+    # These are the forms of pdm 2.29, 2.19 and 2.15.
     for more in (
         {"dev-dependencies": all_groups, "resolution": resolution},
         {"dev-dependencies": of_pdm, "resolution": resolution},

@@ -1,6 +1,7 @@
-"""Notices if a lock file lacks a requirement or a target, or has another hash of its project.
+"""Finds out whether a lock file is out of date, or is not for the wanted Python and platform.
 
-A tool has many more reasons to lock again, and only the tool itself knows them: `uv lock --check`.
+dpip notices a missing requirement, some changed settings, and a changed hash of the project. A tool
+has many more reasons to lock again, and only the tool itself knows them: `uv lock --check`.
 """
 
 from __future__ import annotations
@@ -84,7 +85,7 @@ def _other_options_of_uv(path: Path) -> Iterator[str]:
 
 
 def _has_earlier_cutoff(path: Path, exclude_newer: float | None) -> bool:
-    """Return whether a lock file of uv was written without this limit, or with a later one."""
+    """Return whether a lock file of uv was written with no `exclude_newer`, or with a later one."""
     if exclude_newer is None or exclude_newer == NEVER:
         return False
     recorded = table(read_toml(path), "options")
@@ -94,26 +95,25 @@ def _has_earlier_cutoff(path: Path, exclude_newer: float | None) -> bool:
 
 
 def why_not_for(path: Path, target: Target) -> tuple[str, str] | None:
-    """Return why a lock file is not for a target, whose packages it then lacks; and a remedy."""
+    """Return why a lock file lacks the packages for a target, and a remedy; None if it has them."""
     document = read_toml(path)
     metadata = table(document, "metadata")
-    # As uv and pylock.toml, poetry, and pdm write it.
+    pdm_targets = rows(metadata, "targets")
+    # uv.lock and pylock.toml have the first key, poetry.lock the second, and pdm.lock the third.
     written = [document.get("requires-python"), metadata.get("python-versions")]
-    written += [each.get("requires_python") for each in rows(metadata, "targets")]
-    pythons = [str(each) for each in written if each]
-    if pythons and not any(
-        RequiresPython.of_poetry(each).includes(target.python) for each in pythons
-    ):
+    written += [row.get("requires_python") for row in pdm_targets]
+    pythons = [str(specifier) for specifier in written if specifier]
+    allowed = map(RequiresPython.of_poetry, pythons)
+    if pythons and not any(versions.includes(target.python) for versions in allowed):
         python = target.python
         return (
             f"it is locked for Python {' or '.join(pythons)}, and not for {python}",
             f"choose another --python, or allow {python} in the project and lock it again",
         )
-    of_pdm = rows(metadata, "targets")
-    if of_pdm and not any(_fits_target_of_pdm(each, target) for each in of_pdm):
+    if pdm_targets and not any(_fits_target_of_pdm(row, target) for row in pdm_targets):
         systems = [
-            f"{each.get('platform', 'Python')} {each.get('requires_python', '')}".strip()
-            for each in of_pdm
+            f"{row.get('platform', 'Python')} {row.get('requires_python', '')}".strip()
+            for row in pdm_targets
         ]
         return (
             f"it is locked only for {' or '.join(systems)}",
@@ -139,7 +139,7 @@ def _fits_target_of_pdm(row: Mapping[str, Any], target: Target) -> bool:
     platform = str(row.get("platform", ""))
     system = _SYSTEMS_OF_PDM.get(target.variables["sys_platform"], "")
     machine = target.variables["platform_machine"].lower()
-    machines = next((each for each in _SAME_MACHINES if machine in each), (machine,))
+    machines = next((names for names in _SAME_MACHINES if machine in names), (machine,))
     return not platform or (system in platform and platform.endswith(machines))
 
 
@@ -165,7 +165,7 @@ def _lacking_requirements(
             wanted = _to_be_locked(ProjectFolder(folder, files), root, tool)
             if folder not in folders and not tool.tool.lock_omits_project:
                 # dpip reads no extras of such groups from the lock file.
-                wanted = [replace(each, extras=()) for each in wanted]
+                wanted = [replace(requirement, extras=()) for requirement in wanted]
             yield from _not_locked(wanted, [root.name, *local], lock, settings, target)
 
 
@@ -174,7 +174,7 @@ def _local_names(path: Path) -> list[str]:
     names = []
     for row in rows(read_toml(path), "package"):
         source = table(row, "source")
-        # As uv, poetry and pdm write it.
+        # uv.lock has the first form, poetry.lock the second, and pdm.lock the third.
         if source.keys() & _FOLDERS or source.get("type") == "directory" or "path" in row:
             names.append(normalize(str(row.get("name"))))
     return names
@@ -183,13 +183,17 @@ def _local_names(path: Path) -> list[str]:
 def _to_be_locked(
     project: ProjectFolder, root: ProjectFolder, tool: ProjectTool
 ) -> list[Requirement]:
-    """Return what the lock file at a root has of a project. Raises UsageError."""
-    document, by_extra = project.document, dependencies_of(project)[1]
+    """Return the requirements of a project that the lock file at `root` must meet.
+
+    Raises UsageError.
+    """
+    document = project.document
+    _, by_extra = dependencies_of(project)
     if project.folder != root.folder and project.folder not in root.member_folders:
-        # It is a dependency by path, whose groups and unused extras are not locked.
-        return [each.requirement for each in by_extra.get("", ())]
-    parts = [*by_extra.values(), *(dependency_group(document, x)[0] for x in group_names(document))]
-    wanted = [each.requirement for part in parts for each in part]
+        # The project is a dependency by path, whose groups and unused extras are not locked.
+        return [given.requirement for given in by_extra.get("", ())]
+    in_groups = [dependency_group(document, name)[0] for name in group_names(document)]
+    wanted = [given.requirement for part in (*by_extra.values(), *in_groups) for given in part]
     for key in tool.keys_with_groups:
         groups = table(document.data, "tool", tool.tool.name, key)
         lines = (str(line) for name in groups for line in array(groups, name))
@@ -205,17 +209,19 @@ def _not_locked(
     target: Target,
 ) -> Iterator[str]:
     """Name each requirement that a lock file does not meet. `local` are its local projects."""
-    skipped = {*local, *settings.excluded, *(each.name for each in lock.local)}
-    skipped.update(each.requirement.name for each in settings.overrides)
+    skipped = {*local, *settings.excluded, *(package.name for package in lock.local)}
+    skipped.update(override.requirement.name for override in settings.overrides)
     for wanted in requirements:
         if wanted.url or wanted.name in skipped or not target.matches(wanted.marker):
             continue
         if not _is_locked(wanted, lock):
             yield f"the lock file lacks {wanted.name}{wanted.specifier}"
-        elif lacking := [x for x in wanted.extras if (wanted.name, x) not in lock.extras]:
+        elif lacking := [name for name in wanted.extras if (wanted.name, name) not in lock.extras]:
             yield f"the lock file lacks {wanted.name}[{','.join(lacking)}]"
 
 
 def _is_locked(wanted: Requirement, lock: Lock) -> bool:
-    versions = (each.version for each in lock.packages if each.name == wanted.name)
-    return any(SpecifierSet(wanted.specifier).contains(v, prereleases=True) for v in versions)
+    versions = (package.version for package in lock.packages if package.name == wanted.name)
+    return any(
+        SpecifierSet(wanted.specifier).contains(version, prereleases=True) for version in versions
+    )

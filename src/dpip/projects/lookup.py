@@ -1,4 +1,4 @@
-"""The list of all tools whose projects or indexes dpip reads, and whose a file is."""
+"""Lists the tools whose projects or indexes dpip reads, and finds the tool that installs a file."""
 
 from __future__ import annotations
 
@@ -37,9 +37,9 @@ PROJECT_TOOLS: tuple[ProjectTool, ...] = (
     PIPENV_PROJECTS,
     PIXI_PROJECTS,
 )
-"""If a project has the lock files of several, the first counts."""
-BY_NAME = {each.tool.name: each for each in PROJECT_TOOLS}
-WITH_PYPROJECT = [each for each in PROJECT_TOOLS if each.tool.project_file == PROJECT_FILE]
+"""All these tools. If a project has the lock files of several, the first counts."""
+BY_NAME = {reader.tool.name: reader for reader in PROJECT_TOOLS}
+WITH_PYPROJECT = [reader for reader in PROJECT_TOOLS if reader.tool.project_file == PROJECT_FILE]
 
 
 def project_tool(path: Path) -> ProjectTool:
@@ -51,15 +51,16 @@ def project_tool(path: Path) -> ProjectTool:
     if path.name != PROJECT_FILE:
         return UV_PROJECTS if is_script(path) else PIP_PROJECTS
     folder, document = path.absolute().parent, read_toml(path)
-    locked = (each for each in WITH_PYPROJECT if os.path.lexists(folder / each.tool.lock_name))
-    if found := next(locked, None):
-        return found
-    if configured := [each for each in WITH_PYPROJECT if each.is_configured_in(folder, document)]:
+    for reader in WITH_PYPROJECT:
+        if os.path.lexists(folder / reader.tool.lock_name):
+            return reader
+    configured = [reader for reader in WITH_PYPROJECT if reader.is_configured_in(folder, document)]
+    if configured:
         # A table that another tool has left behind must not send private names to PyPI.
-        naming = (
-            each for each in (*configured, UV_PROJECTS) if each.has_indexes_in(folder, document)
-        )
-        return next(naming, configured[0])
+        for reader in (*configured, UV_PROJECTS):
+            if reader.has_indexes_in(folder, document):
+                return reader
+        return configured[0]
     is_package = "build-system" in document or path.with_name("setup.py").exists()
     # Only the project's own files decide. Many who install a package with pip have uv too.
     return PIP_PROJECTS if is_package and not _has_files_of_uv(folder) else UV_PROJECTS
@@ -68,14 +69,15 @@ def project_tool(path: Path) -> ProjectTool:
 def check_tool_is_certain(path: Path) -> None:
     """Raise UsageError if a project has indexes of several tools, and no lock file tells whose."""
     folder, document = path.parent, read_toml(path)
-    if any(os.path.lexists(folder / each.tool.lock_name) for each in WITH_PYPROJECT):
+    if any(os.path.lexists(folder / reader.tool.lock_name) for reader in WITH_PYPROJECT):
         return
-    readers = [each for each in WITH_PYPROJECT if each.has_indexes_in(folder, document)]
+    readers = [reader for reader in WITH_PYPROJECT if reader.has_indexes_in(folder, document)]
     if len(readers) < 2:
         return
     # If all have the same single index, it does not matter which tool installs the project.
-    if len({x.url for each in readers for x in each.indexes(path, os.environ).declared}) > 1:
-        tools = [each.tool.name for each in readers]
+    urls = {index.url for reader in readers for index in reader.indexes(path, os.environ).declared}
+    if len(urls) > 1:
+        tools = [reader.tool.name for reader in readers]
         raise UsageError(
             f"{path} has indexes for {' and '.join(tools)}, and no lock file shows which count;"
             f" lock it with your tool, as with `{tools[0]} lock`, or remove the other indexes"
@@ -83,7 +85,7 @@ def check_tool_is_certain(path: Path) -> None:
 
 
 def tool_of(path: Path) -> Tool:
-    """Return the `Tool` of `project_tool`."""
+    """Return the tool that installs a file, as the `Tool` that describes its programs."""
     return project_tool(path).tool
 
 

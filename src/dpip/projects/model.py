@@ -1,6 +1,6 @@
-"""Indexes, and the questions about a project that each tool's module answers.
+"""The types for indexes, and the questions about a project that each tool's module answers.
 
-Each command imports this before it starts a tool, so it must be quick to import.
+Each command imports this module before it starts a tool, so it must be quick to import.
 """
 
 from __future__ import annotations
@@ -44,51 +44,53 @@ _URL = r"(?i)https?://[^\s\"']+"
 
 
 class NamedIndex(NamedTuple):
-    """An index, wherever it is named."""
+    """An index that a project, a setting, a variable or an option names."""
 
     url: str
-    """As written, so it may be a path, or have credentials or variables. Empty for PyPI."""
+    """The URL as written: it may be a path, or have credentials or variables. "" means PyPI."""
     tool: str = ""
-    """Whose files or variables name it; empty if that is not known."""
+    """The name of the tool whose files or variables name the index; "" for no particular tool."""
     name: str = ""
+    """The name by which sources and logins refer to the index; "" if they cannot."""
     file: Path | None = None
-    """None for a variable, an option, or pip's settings."""
+    """The file that names the index; None for a variable, an option, or pip's settings."""
     is_default: bool = False
-    """Whether it is PyPI, or takes its place."""
+    """Whether the index is PyPI, or takes PyPI's place."""
     is_explicit: bool = False
-    """Whether it is only for the packages that name it, or for one command."""
+    """Whether the index is only for the packages that name it, or for one command."""
     is_supplemental: bool = False
-    """Whether it is asked only for the requirements that earlier indexes cannot meet."""
+    """Whether the index is asked only for the requirements that earlier indexes cannot meet."""
     is_flat: bool = False
-    """Whether it is one page or folder with the files of all its projects, as for --find-links."""
+    """Whether the index is one page or folder that lists all its files, as for --find-links."""
     included: tuple[str, ...] = ()
-    """Shell patterns of the names that no other index is asked for."""
+    """Shell patterns of the names that only this index is asked for."""
     excluded: tuple[str, ...] = ()
-    """Shell patterns of the names that it is not asked for."""
+    """Shell patterns of the names that this index is not asked for."""
     login: tuple[str, str] | None = None
     """The user name and the password that are written beside the URL."""
     authenticate: str = "auto"
     """Whether requests have credentials "always" or "never", by uv's setting of that name."""
     has_variables: bool = False
-    """Whether its tool replaces `${NAME}` in the URL and the login."""
-    file_origin: str = ""
-    """Where its files are known to be, such as "https://files.example"."""
+    """Whether the tool replaces `${NAME}` in the URL and the login."""
+    file_origin: str | None = None
+    """The origin of the index's files, such as "https://files.example", if it is known."""
     setting: UvSetting = UvSetting("", None)
-    """For uv, the key or the variable that has it."""
+    """For uv, the key or the variable that names the index."""
 
     @property
     def for_all_names(self) -> bool:
-        """False if the user has chosen it for certain packages, or for one command."""
+        """Whether the index is for any package, and not for chosen ones or for one command."""
         return not (self.is_explicit or self.included)
 
     def expanded(self, environ: Mapping[str, str]) -> NamedIndex:
-        """Return it with the values of its variables. A stranger's file may name any secret."""
+        """Return the index with its variables expanded. A stranger's file may name any secret."""
         if not self.has_variables:
             return self
-        user, password = (expand_variables(each, environ) for each in self.login or ("", ""))
-        return self._replace(
-            url=expand_variables(self.url, environ), login=self.login and (user, password)
-        )
+        login = None
+        if self.login is not None:
+            user, password = self.login
+            login = expand_variables(user, environ), expand_variables(password, environ)
+        return self._replace(url=expand_variables(self.url, environ), login=login)
 
 
 class Indexes(NamedTuple):
@@ -98,68 +100,71 @@ class Indexes(NamedTuple):
     """
 
     declared: tuple[NamedIndex, ...] = ()
-    """By priority."""
+    """All indexes, by priority."""
     strategy: IndexStrategy = "first-index"
     mixes_files: bool = False
     skips_forbidden: bool = False
     is_for_locked: bool = False
-    """Whether locked packages are looked for on all of them, whatever the lock file says."""
+    """Whether locked packages are looked for on all indexes, whatever the lock file says."""
     no_index: bool = False
-    """Whether only the flat ones count."""
+    """Whether only the flat indexes count."""
 
     def adding(self, indexes: Iterable[NamedIndex]) -> Indexes:
-        """Return the same with further ones at the end."""
+        """Return a copy with further indexes at the end."""
         return self._replace(declared=(*self.declared, *indexes))
 
     def with_public(self, url: str) -> Indexes:
-        """Return the same with the URL of PyPI, or of what the caller has in its place."""
-        return self._replace(declared=tuple(x._replace(url=x.url or url) for x in self.declared))
+        """Return a copy in which PyPI has a URL: its own, or that of what takes its place."""
+        declared = (index._replace(url=index.url or url) for index in self.declared)
+        return self._replace(declared=tuple(declared))
 
     @property
     def asked(self) -> list[NamedIndex]:
-        """Those that are asked for the page of a package that has no source of its own."""
-        return [each for each in self.declared if not (each.is_explicit or each.is_flat)]
+        """The indexes that are asked for the page of a package that has no source of its own."""
+        return [index for index in self.declared if not (index.is_explicit or index.is_flat)]
 
     @property
     def urls(self) -> tuple[str, ...]:
-        """Their `index_roots`."""
-        return index_roots(each.url for each in self.asked)
+        """The URLs that are searched for every package, in order and without credentials."""
+        return index_roots(index.url for index in self.asked)
 
     @property
     def default(self) -> str:
-        """The root of the default index; empty if it has none."""
-        return next(iter(index_roots(each.url for each in self.declared if each.is_default)), "")
+        """The URL of the default index; "" if none is named, as for PyPI in a `NamedIndex`."""
+        roots = index_roots(index.url for index in self.declared if index.is_default)
+        return roots[0] if roots else ""
 
     @property
     def link_pages(self) -> tuple[str, ...]:
-        """The URLs of the flat ones."""
-        return tuple(each.url for each in self.declared if each.is_flat and index_root(each.url))
+        """The URLs of the flat indexes that are on the web."""
+        urls = (index.url for index in self.declared if index.is_flat)
+        return tuple(url for url in urls if index_root(url))
 
     @property
     def not_followed(self) -> list[str]:
-        """Those that are no URL, such as a folder or `${URL}`. No other index may stand in."""
-        urls = (each.url for each in self.declared if each.url and not each.is_explicit)
+        """The indexes that are no URL, such as a folder or `${URL}`. No other may stand in."""
+        urls = (index.url for index in self.declared if index.url and not index.is_explicit)
         return [hide_secrets(url) for url in urls if not index_root(url)]
 
     @property
     def rule(self) -> IndexRule:
-        """The rule for the resolver."""
+        """The rule by which the resolver chooses among these indexes."""
         from dpip.resolver.inputs import IndexRule  # noqa: PLC0415 - slow, and only for resolving
 
-        asked = [(root, each) for each in self.asked if (root := index_root(each.url))]
-        primary = {root for root, each in asked if not each.is_supplemental}
+        asked = [(root, index) for index in self.asked if (root := index_root(index.url))]
+        primary = {root for root, index in asked if not index.is_supplemental}
         return IndexRule(
             self.strategy,
             self.mixes_files,
             self.skips_forbidden,
             supplemental=frozenset(self.urls) - primary,
-            included=tuple((root, name) for root, each in asked for name in each.included),
-            excluded=tuple((root, name) for root, each in asked for name in each.excluded),
+            included=tuple((root, name) for root, index in asked for name in index.included),
+            excluded=tuple((root, name) for root, index in asked for name in index.excluded),
         )
 
 
 def index_roots(urls: Iterable[str]) -> tuple[str, ...]:
-    """Return the valid ones of some indexes, each once and without its credentials."""
+    """Return the valid URLs among `urls`, each once and without its credentials."""
     return tuple(dict.fromkeys(filter(None, map(index_root, urls))))
 
 
@@ -194,81 +199,79 @@ class ProjectTool:
 
     tool: Tool
     index_tables: Mapping[str, tuple[str, ...]] = {}
-    """By the name of a file, the keys that lead to its array of indexes."""
+    """The keys that lead to the array of indexes in a file, by the name of that file."""
     index_variables: tuple[str, ...] = ()
     own_files: tuple[str, ...] = ()
-    """The names of the files beside a project that have its settings."""
+    """The names of the files beside a project that have the tool's settings."""
     install_command: tuple[str, ...] = ()
     """The subcommand that installs a project, and its options for all extras and groups."""
-    upgrade_command = ""
+    upgrade_command: str | None = None
     """The command that locks and installs another release of the package whose name follows it."""
     keyring_prefix = ""
     """What stands before the name of an index in the keyring's entry for its password."""
     login_advice = "add the login for {url} to ~/.netrc"
-    """How to give a stored login to the index with a `{name}` and a `{url}`."""
-    package_switch = ""
-    """The key in its table of pyproject.toml that says whether the project is built."""
+    """How a user gives the tool's stored login to the index with a `{name}` and a `{url}`."""
+    package_switch: str | None = None
+    """The key in the tool's table of pyproject.toml that says whether the project is built."""
     keys_that_fetch_more: tuple[tuple[str, ...], ...] = ()
-    """Keys in that table with which an install needs more than the lock file has."""
+    """The keys in the tool's table with which an install needs more than the lock file has."""
     obeyed_outside: tuple[str, ...] = ()
     """The keys that `add_limits` obeys in the user's own settings and in variables."""
     keys_with_groups: tuple[str, ...] = ()
-    """Keys in that table with groups of dependencies that dpip reads only from a lock file."""
+    """The keys in the tool's table with dependency groups that dpip reads only from a lock file."""
 
     def is_configured_in(self, folder: Path, pyproject: Table) -> bool:
         """Return whether the files in a folder show that no other tool installs its project."""
         return False
 
     def has_indexes_in(self, folder: Path, pyproject: Table) -> bool:
-        """Return whether a project's own files name an index for it."""
+        """Return whether a project's own files name an index for this tool."""
         return bool(self.declared(folder / PROJECT_FILE, pyproject))
 
     def indexes(self, path: Path, environ: Mapping[str, str]) -> Indexes:
-        """Return where it looks for the packages of a project's file, given by an absolute path."""
+        """Return where the tool looks for the packages of a project's file. `path` is absolute."""
         raise NotImplementedError
 
     def declared(self, path: Path, document: Table) -> list[NamedIndex]:
-        """Return the rows of `index_tables` in the contents of a file."""
-        found = rows(document, *keys) if (keys := self.index_tables.get(path.name)) else []
-        return [
-            self.with_role(
-                NamedIndex(str(row.get("url", "")), self.tool.name, str(row.get("name", "")), path),
-                row,
-            )
-            for row in found
-        ]
+        """Return the indexes that a file declares for this tool. `document` is its contents."""
+        if not (keys := self.index_tables.get(path.name)):
+            return []
+        indexes = []
+        for row in rows(document, *keys):
+            url, name = str(row.get("url", "")), str(row.get("name", ""))
+            indexes.append(self.with_role(NamedIndex(url, self.tool.name, name, path), row))
+        return indexes
 
     def with_role(self, index: NamedIndex, row: Table) -> NamedIndex:
         """Return an index with what its row says besides the name and the URL."""
         return index
 
     def configured(self, folder: Path, environ: Mapping[str, str]) -> Iterable[NamedIndex]:
-        """Return the indexes in its variables and settings, also those that it would not ask."""
-        return indexes_in(
-            " ".join(environ.get(x, "") for x in self.index_variables), self.tool.name
-        )
+        """Return all indexes in the tool's variables and settings, even those it would not ask."""
+        values = (environ.get(name, "") for name in self.index_variables)
+        return indexes_in(" ".join(values), self.tool.name)
 
     def possible(self, command: CommandLine) -> Iterable[NamedIndex]:
-        """Return those that it may use in any command, because one tool may start another."""
+        """Return the indexes that the tool may use in any command: one tool may start another."""
         return self.configured(command.project, command.environ)
 
-    def login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str]:
-        """Return the user name and the password that the user has set for the name of an index."""
-        return "", ""
+    def login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str] | None:
+        """Return the user name and the password that variables give to the index `name`."""
+        return None
 
     def stored_login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str] | None:
-        """Return a login that it has stored for a name, whatever URL a project gives that name."""
+        """Return the tool's stored login for the index `name`, whatever URL a project gives it."""
         return None
 
     def settings(self, path: Path, environ: Mapping[str, str]) -> dict[Path, Table]:
-        """Return its settings for installing a file, except those that are read with that file."""
+        """Return the tool's settings for installing `path`, by file, except those read with it."""
         return {}
 
     def check_no_mirror(self, folder: Path, environ: Mapping[str, str]) -> None:
         """Raise UsageError if the tool would ask a mirror, and dpip the index behind it."""
 
     def add_limits(self, folder: Path, environ: Mapping[str, str], inputs: ProjectInputs) -> None:
-        """Add its settings about versions that `settings.py` does not. Raises UsageError."""
+        """Add the tool's limits on versions that `settings.py` does not read. Raises UsageError."""
 
     def ignored_settings(self, path: Path, environ: Mapping[str, str]) -> Iterator[tuple[str, Any]]:
         """Yield name and value of settings that change an install, and that dpip does not obey."""
@@ -277,7 +280,8 @@ class ProjectTool:
         def counts(key: str) -> bool:
             if key.replace("_", "-") in self.obeyed_outside:
                 return False
-            return is_deciding(key) and not (is_lock(path.name) and only_guides_resolving(key))
+            is_settled_by_lock = is_lock(path.name) and only_guides_resolving(key)
+            return is_deciding(key) and not is_settled_by_lock
 
         for name, value in sorted(environ.items()):
             prefix, _, key = name.lower().partition("_")
@@ -285,8 +289,8 @@ class ProjectTool:
             if prefix == tool.name and value and key != "python" and counts(key):
                 yield f"the variable {name}", value
         # A lock file is read with the project beside it.
-        read = path.with_name(PROJECT_FILE) if path.name == tool.lock_name else path
-        for place, document in self.settings(read, environ).items():
+        project_file = path.with_name(PROJECT_FILE) if path.name == tool.lock_name else path
+        for place, document in self.settings(project_file, environ).items():
             for key, value in {**document, **table(document, "installer")}.items():
                 # pdm's table `strategy` is about adding and updating packages.
                 if key not in {"python", "strategy"} and counts(key):
@@ -302,8 +306,8 @@ class ProjectTool:
 
     def groups(self, pyproject: Table) -> list[str]:
         """Return the names of a project's dependency groups, as they are written."""
-        has_old_group = "dev-dependencies" in table(pyproject, "tool", "uv")
-        return [*table(pyproject, "dependency-groups"), *([DEV_GROUP] if has_old_group else [])]
+        old_group = [DEV_GROUP] if "dev-dependencies" in table(pyproject, "tool", "uv") else []
+        return [*table(pyproject, "dependency-groups"), *old_group]
 
     def default_groups(self, pyproject: Table, groups: list[str]) -> list[str]:
         """Return the groups that the tool installs without options. `groups` are all there are."""
@@ -318,7 +322,10 @@ class ProjectTool:
         return selection.options()
 
     def named_python(self, folder: Path) -> str | None:
-        """Return the version that a project chooses, or ""; None if the tool's projects cannot."""
+        """Return the version of Python that a project chooses; "" if the project leaves it open.
+
+        None means that the tool's projects have no key for a version.
+        """
         return None
 
     def may_confuse_sources(self, indexes: Indexes, team: Invitation) -> bool:
@@ -330,9 +337,10 @@ class ProjectTool:
         return f"add {team.private_url} to its indexes"
 
 
-def login_in(environ: Mapping[str, str], prefix: str) -> tuple[str, str]:
-    """Return the values of two variables such as `UV_INDEX_ACME_USERNAME` and `…_PASSWORD`."""
-    return environ.get(f"{prefix}_USERNAME", ""), environ.get(f"{prefix}_PASSWORD", "")
+def login_in(environ: Mapping[str, str], prefix: str) -> tuple[str, str] | None:
+    """Return the login in two variables such as `UV_INDEX_ACME_USERNAME` and `…_PASSWORD`."""
+    login = environ.get(f"{prefix}_USERNAME", ""), environ.get(f"{prefix}_PASSWORD", "")
+    return login if any(login) else None
 
 
 def name_in_variables(name: str) -> str:

@@ -60,18 +60,19 @@ class _Pdm(ProjectTool):
         # These two tables belong to the build backend, which a project of any tool may have.
         has_settings = table(pyproject, "tool", "pdm").keys() - {"build", "version"}
         marks = (*self.own_files, ".pdm-python")
-        return bool(has_settings) or any(os.path.lexists(folder / x) for x in marks)
+        return bool(has_settings) or any(os.path.lexists(folder / name) for name in marks)
 
     def has_indexes_in(self, folder: Path, pyproject: Table) -> bool:
         beside = any(row.get("url") for row in self._sources_in(folder).values())
         return beside or super().has_indexes_in(folder, pyproject)
 
     def _sources_in(self, folder: Path) -> dict[str, Table]:
-        return _stored_sources({folder / x: read_toml(folder / x) for x in self.own_files}, {})
+        files = [folder / name for name in self.own_files]
+        return _stored_sources({file: read_toml(file) for file in files}, {})
 
     def with_role(self, index: NamedIndex, row: Table) -> NamedIndex:
         def patterns(key: str) -> tuple[str, ...]:
-            return tuple(re.sub(r"[_.]+", "-", str(each)).lower() for each in array(row, key))
+            return tuple(re.sub(r"[_.]+", "-", str(item)).lower() for item in array(row, key))
 
         return index._replace(
             is_default=index.name == "pypi",
@@ -83,7 +84,8 @@ class _Pdm(ProjectTool):
         )
 
     def indexes(self, path: Path, environ: Mapping[str, str]) -> Indexes:
-        settings = table(read_toml(path := path.with_name(PROJECT_FILE)), "tool", "pdm")
+        path = path.with_name(PROJECT_FILE)
+        settings = table(read_toml(path), "tool", "pdm")
         own = {str(row.get("name")): row for row in rows(settings, "source")}
         stored = _stored_sources(self.settings(path, environ), environ)
         beside = self._sources_in(path.parent)
@@ -115,10 +117,10 @@ class _Pdm(ProjectTool):
     def possible(self, command: CommandLine) -> Iterable[NamedIndex]:
         return self.configured(root_of(command), command.environ) if command.may_start(PDM) else ()
 
-    def login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str]:
+    def login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str] | None:
         # The variables may have only the password, and the files the user name.
         has_variable = name == "pypi" and environ.get("PDM_PYPI_PASSWORD")
-        return (self.stored_login(name, environ) if has_variable else None) or ("", "")
+        return self.stored_login(name, environ) if has_variable else None
 
     def stored_login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str] | None:
         # At the root of the file system there is no project, and so these are the user's files.
@@ -127,13 +129,14 @@ class _Pdm(ProjectTool):
         return login if any(login) else None
 
     def settings(self, path: Path, environ: Mapping[str, str]) -> dict[Path, Table]:
-        return {each: read_toml(each) for each in configuration_files(path.parent, environ)}
+        return {file: read_toml(file) for file in configuration_files(path.parent, environ)}
 
     def add_limits(self, folder: Path, environ: Mapping[str, str], inputs: ProjectInputs) -> None:
         """Add `exclude-newer`, which also applies to locked packages and to builds."""
         from dpip.projects.inputs import IgnoredSetting  # noqa: PLC0415 - slow, and only for resolving
 
-        settings = table(read_toml(path := folder / PROJECT_FILE), "tool", "pdm")
+        path = folder / PROJECT_FILE
+        settings = table(read_toml(path), "tool", "pdm")
         for name, effect in PDM_VARIABLES.items():
             if effect is KeyEffect.STOPS and environ.get(name):
                 key = name.removeprefix("PDM_").lower()
@@ -142,15 +145,16 @@ class _Pdm(ProjectTool):
         if table(settings, "options").get("lock"):
             text = f"{path}: tool.pdm.options.lock is ignored"
             inputs.findings.append(IgnoredSetting(text, "resolution"))
-        own = table(settings, "resolution")
-        stored = (table(each, "strategy") for each in self.settings(path, environ).values())
-        for file, document in self.settings(path, environ).items():
+        own, files = table(settings, "resolution"), self.settings(path, environ)
+        for file, document in files.items():
             # `[[pypi.acme]]`, written like a row of pyproject.toml, would hide that source.
             values = (document.get("pypi"), *table(document, "pypi").values())
-            if any(isinstance(x, list) and any(map(table, x)) for x in values):
+            if any(isinstance(value, list) and any(map(table, value)) for value in values):
                 raise UsageError(f"{file}: a source must be a table, such as [pypi.NAME]")
+        places = [own, *(table(document, "strategy") for document in files.values())]
+        cutoffs = (place.get("exclude-newer") for place in places)
         try:
-            if value := next(filter(None, (x.get("exclude-newer") for x in (own, *stored))), None):
+            if value := next(filter(None, cutoffs), None):
                 inputs.exclude_newer = _moment(str(value))
             for name, value in table(own, "exclude-newer-override").items():
                 limit = math.inf if value is False else _moment(str(value))
@@ -171,9 +175,9 @@ class _Pdm(ProjectTool):
         return named if groups else ["--prod", *named]
 
     def may_confuse_sources(self, indexes: Indexes, team: Invitation) -> bool:
-        # It ignores the errors of a source, so it must have none but the team's.
+        # pdm ignores the errors of a source, so the project must have none but the team's.
         of_team = {index_root(team.private_url), index_root(team.index_url)}
-        return not of_team.issuperset(index_root(each.url) for each in indexes.declared)
+        return not of_team.issuperset(index_root(index.url) for index in indexes.declared)
 
     def how_to_name_index(self, team: Invitation) -> str:
         return (
@@ -193,7 +197,9 @@ def _stored_sources(files: Mapping[Path, Table], environ: Mapping[str, str]) -> 
     for document in files.values():
         # The other sources are tables inside that of the default one.
         # pdm also takes a quoted key such as "pypi.url".
-        quoted = {x.removeprefix("pypi."): document[x] for x in document if x.startswith("pypi.")}
+        quoted = {
+            key.removeprefix("pypi."): document[key] for key in document if key.startswith("pypi.")
+        }
         default = table(document, "pypi") | quoted
         for name, row in (("pypi", default), *default.items()):
             if isinstance(row, dict):
@@ -206,7 +212,7 @@ def _login(row: Table) -> tuple[str, str]:
 
 
 def _moment(text: str) -> float:
-    """Return seconds since the epoch. Unlike for uv, a date means the start of that day in UTC."""
+    """Return a cutoff in seconds since the epoch. For pdm, a date is the day's start in UTC."""
     from datetime import UTC, datetime  # noqa: PLC0415 - most commands do without it
 
     if age := re.fullmatch(r"(\d{1,9})([hdw])", text):

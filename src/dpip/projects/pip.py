@@ -35,7 +35,10 @@ class _Pip(ProjectTool):
             yield from indexes_in(" ".join(str(section.get(key)) for key in _OPTIONS), PIP.name)
 
     def ignored_settings(self, path: Path, environ: Mapping[str, str]) -> Iterator[tuple[str, Any]]:
-        """Yield those with which `uv pip` asks for other files. `pip_settings.py` names pip's."""
+        """Yield the settings with which `uv pip` asks for other files.
+
+        pip's own settings are reported by `pip_settings.py`.
+        """
         settings = settings_of_uv_pip(path.parent, environ)
         yield from foreign_proxies(settings)
         for setting in settings.in_force:
@@ -51,14 +54,15 @@ PIP_PROJECTS = _Pip()
 def indexes_of_pip(path: Path, inputs: ProjectInputs) -> Indexes:
     """Return the indexes in a file, and the extra ones of pip's settings that it leaves in force.
 
-    Those that a later `--index-url` turns off for pip, but not for `uv pip`, are explicit.
+    An index that a later `--index-url` turns off for pip, but not for `uv pip`, counts as explicit.
     """
     in_lines = {url for _, url in inputs.index_lines}
 
     def index(url: str) -> NamedIndex:
         return NamedIndex(url, PIP.name, file=path if url in in_lines else None)
 
-    extra = sorted(map(index, reversed(inputs.extra_index_urls)), key=lambda x: x.file is None)
+    extra = [index(url) for url in reversed(inputs.extra_index_urls)]
+    extra.sort(key=lambda named: named.file is None)
     turned_off = (index(url)._replace(is_explicit=True) for url in inputs.turned_off_indexes())
     default = index(inputs.index_url or "")._replace(is_default=True)
     return PIP_RULE.adding((*extra, default, *turned_off))

@@ -1,7 +1,7 @@
 """pip's settings as inputs of a resolve. `base/pip/options.py` says which of them count.
 
-They are read by themselves, and then put beneath the inputs of a command. The two are kept apart
-because a lock file repeats what the project says, but not how one machine is set up.
+The settings are read by themselves, and then put beneath the inputs of a command. The two are kept
+apart because a lock file repeats what the project says, but not how one machine is set up.
 """
 
 from __future__ import annotations
@@ -32,15 +32,15 @@ def read_pip_settings(
 ) -> ProjectInputs:
     """Return what pip's settings say about the choice of files. Raises UsageError.
 
-    Those that are not obeyed are named in `warnings`. The main index and the connections are left
-    out: a node needs them too, so `base/pip/` has functions for them.
+    Settings that are not obeyed are named in `warnings`. The main index and the connections are
+    left out: a node needs them too, so `base/pip/` has functions for them.
 
     `settings` is the result of `install_settings` in `base/pip/config.py`. The constraints files
     that they name may be anywhere, and `environ` expands references such as `${TOKEN}` in those.
     """
     inputs = ProjectInputs()
     # pip reads files after all its settings, so the options in a constraints file come last.
-    for setting in sorted(settings, key=lambda each: each.name == "constraint"):
+    for setting in sorted(settings, key=lambda setting: setting.name == "constraint"):
         if setting.effect == "obeyed":
             reader = RequirementsReader(
                 files.includes(), str(Path.cwd()), environ, inputs, os.path.exists
@@ -134,13 +134,15 @@ def with_pip_settings(
 def _choices(
     own: ProjectInputs, pip: ProjectInputs, of_command: Sequence[_Choice]
 ) -> ProjectInputs:
-    """Return inputs with the formats and pre-releases of all. Later options undo earlier ones.
+    """Return inputs with the combined options on formats and pre-releases. Later options win.
 
     The order is pip's settings, projects, the command line, and lines of requirements files. But as
     for uv, what a project says about one package holds until the command names that package.
     """
-    for_all = [each for each in _in_force(own) if each[1] == ALL]
-    named = [each for each in (*_in_force(own), *_in_force(_applied(of_command))) if each[1] != ALL]
+    of_projects = _in_force(own)
+    in_force = [*of_projects, *_in_force(_applied(of_command))]
+    for_all = [(option, name) for option, name in of_projects if name == ALL]
+    named = [(option, name) for option, name in in_force if name != ALL]
     return _applied([*pip.choices, *for_all, *of_command, *named, *own.choices_in_lines])
 
 

@@ -32,19 +32,20 @@ class _Pipenv(ProjectTool):
 
     def declared(self, path: Path, document: Table) -> list[NamedIndex]:
         sources = super().declared(path, document)
-        return [*sources[:1], *(each._replace(is_explicit=True) for each in sources[1:])]
+        return [*sources[:1], *(source._replace(is_explicit=True) for source in sources[1:])]
 
     def indexes(self, path: Path, environ: Mapping[str, str]) -> Indexes:
-        document = read_toml(path := path.with_name(PIPENV.project_file))
+        path = path.with_name(PIPENV.project_file)
+        document = read_toml(path)
         sources = self.declared(path, document)
         if sources and table(document, "pipenv").get("install_search_all_sources"):
-            others = (each._replace(is_explicit=False) for each in reversed(sources[1:]))
+            others = (source._replace(is_explicit=False) for source in reversed(sources[1:]))
             declared = (*others, sources[0]._replace(is_default=True))
             return PIP_RULE._replace(declared=declared, is_for_locked=True)
-        first, *_ = *sources, NamedIndex("")
+        first = sources[0] if sources else NamedIndex("")
         if not first.url or is_public_index(first.url):
             # The mirror stands in for PyPI alone, and must not hear of a private source's names.
-            first, *_ = *self.configured(path.parent, environ), first
+            first = next(iter(self.configured(path.parent, environ)), first)
         default = first._replace(is_default=True)
         # Builds get their requirements from pip, with its settings.
         return PIP_RULE.adding((*PIP_PROJECTS.configured(path.parent, environ), default))

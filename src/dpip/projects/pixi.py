@@ -30,9 +30,8 @@ class _Pixi(ProjectTool):
         parts += table(manifest, "feature").values()
         for part in parts:
             options = table(part, "pypi-options")
-            for url in filter(
-                None, (options.get("index-url"), *array(options, "extra-index-urls"))
-            ):
+            urls = options.get("index-url"), *array(options, "extra-index-urls")
+            for url in filter(None, urls):
                 yield NamedIndex(str(url), PIXI.name)
             for target in (part, *table(part, "target").values()):
                 for requirement in table(target, "pypi-dependencies").values():

@@ -67,15 +67,18 @@ class _Poetry(ProjectTool):
         )
 
     def indexes(self, path: Path, environ: Mapping[str, str]) -> Indexes:
-        document = read_toml(path := path.with_name(PROJECT_FILE))
+        path = path.with_name(PROJECT_FILE)
+        document = read_toml(path)
         settings = table(document, "tool", "poetry")
         priorities = [str(row.get("priority", "primary")) for row in rows(settings, "source")]
         sources = self.declared(path, document)
-        for each in sources:
-            if not each.url and each.name.lower() != "pypi":
-                raise UsageError(f"{path}: the source {each.name!r} has no url")
-        if all(each.url for each in sources):
-            priorities.append("explicit" if {"default", "primary"} & {*priorities} else "primary")
+        for source in sources:
+            if not source.url and source.name.lower() != "pypi":
+                raise UsageError(f"{path}: the source {source.name!r} has no url")
+        if all(source.url for source in sources):
+            # PyPI is not listed. Beside a primary source, it is only for the packages that name it.
+            has_primary = "default" in priorities or "primary" in priorities
+            priorities.append("explicit" if has_primary else "primary")
             sources.append(self.with_role(NamedIndex(""), {"priority": priorities[-1]}))
         # The other values of `source` name an index with a URL, and are read by `sources.py`.
         from_pypi = tuple(
@@ -98,16 +101,20 @@ class _Poetry(ProjectTool):
         return found.with_public(self._mirror(path, environ))
 
     def _mirror(self, path: Path, environ: Mapping[str, str]) -> str:
-        """Return what poetry-plugin-pypi-mirror puts in the place of PyPI, unless it is a node."""
+        """Return the URL that poetry-plugin-pypi-mirror puts in PyPI's place, or "" for PyPI.
+
+        A node does not count as a mirror.
+        """
         files = self.settings(path, environ).values()
-        stored = (table(each, "plugins", "pypi_mirror").get("url") for each in files)
-        url = str(next(filter(None, (environ.get("POETRY_PYPI_MIRROR_URL"), *stored)), ""))
+        urls = [environ.get("POETRY_PYPI_MIRROR_URL")]
+        urls += (table(settings, "plugins", "pypi_mirror").get("url") for settings in files)
+        url = str(next(filter(None, urls), ""))
         return "" if is_of_any_setup(url) else url
 
-    def login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str]:
+    def login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str] | None:
         # poetry refuses a source "pypi" that has a URL. Its variables hold the token for uploads.
         name = name_in_variables(name)
-        return ("", "") if name == "PYPI" else login_in(environ, f"POETRY_HTTP_BASIC_{name}")
+        return None if name == "PYPI" else login_in(environ, f"POETRY_HTTP_BASIC_{name}")
 
     def stored_login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str] | None:
         row = table(read_toml(poetry_folder(environ) / "auth.toml"), "http-basic", name)
@@ -117,7 +124,7 @@ class _Poetry(ProjectTool):
 
     def settings(self, path: Path, environ: Mapping[str, str]) -> dict[Path, Table]:
         files = (path.with_name("poetry.toml"), poetry_folder(environ) / "config.toml")
-        return {each: read_toml(each) for each in files}
+        return {file: read_toml(file) for file in files}
 
     def add_limits(self, folder: Path, environ: Mapping[str, str], inputs: ProjectInputs) -> None:
         from dpip.projects.inputs import IgnoredSetting  # noqa: PLC0415 - slow, and only for resolving
@@ -127,7 +134,8 @@ class _Poetry(ProjectTool):
             if table(settings, "solver").get(RELEASE_AGE):
                 text = f"{file}: solver.{RELEASE_AGE} is ignored"
                 inputs.findings.append(IgnoredSetting(text, RELEASE_AGE))
-        if environ.get(name := "POETRY_SOLVER_MIN_RELEASE_AGE", "0") != "0":
+        name = "POETRY_SOLVER_MIN_RELEASE_AGE"
+        if environ.get(name, "0") != "0":
             inputs.findings.append(IgnoredSetting(f"the variable {name} is ignored", RELEASE_AGE))
         for name, key in _ignored_additions(read_toml(path)):
             text = f"{path}: {key} of tool.poetry.dependencies.{name} is ignored"
@@ -140,7 +148,9 @@ class _Poetry(ProjectTool):
 
     def default_groups(self, pyproject: Table, groups: list[str]) -> list[str]:
         settings = table(pyproject, "tool", "poetry", "group")
-        return [x for x in self.groups(pyproject) if not table(settings, x).get("optional")]
+        return [
+            name for name in self.groups(pyproject) if not table(settings, name).get("optional")
+        ]
 
     def selecting_options(self, selection: PartSelection, groups: Collection[str]) -> list[str]:
         omitted = [*([DEV_GROUP] if selection.no_dev else []), *selection.no_groups]
@@ -148,8 +158,8 @@ class _Poetry(ProjectTool):
         return words + repeated("--extras", selection.extras)
 
     def may_confuse_sources(self, indexes: Indexes, team: Invitation) -> bool:
-        asked = [each for each in indexes.asked if "*" not in each.excluded]
-        primary = [index_root(each.url) for each in asked if not each.is_supplemental]
+        asked = [index for index in indexes.asked if "*" not in index.excluded]
+        primary = [index_root(index.url) for index in asked if not index.is_supplemental]
         if primary == [index_root(team.index_url)]:
             # Without a token, `/simple/` answers 404 for a private name.
             return len(asked) > 1
@@ -169,7 +179,8 @@ def _ignored_additions(pyproject: Table) -> Iterator[tuple[str, str]]:
     """Yield name and key of what `[tool.poetry.dependencies]` adds to a project's metadata."""
     project = table(pyproject, "project")
     extras = table(project, "optional-dependencies")
-    lines = array(project, "dependencies") + [x for extra in extras for x in array(extras, extra)]
+    lines = [line for extra in extras for line in array(extras, extra)]
+    lines += array(project, "dependencies")
     listed = {name_in_variables(re.split(r"[^\w.-]", str(line).strip())[0]) for line in lines}
     entries = table(pyproject, "tool", "poetry", "dependencies")
     for name, entry in entries.items():
@@ -184,15 +195,18 @@ def _ignored_additions(pyproject: Table) -> Iterator[tuple[str, str]]:
 
 def poetry_dependencies(settings: Table) -> Iterator[tuple[str, Table]]:
     """Yield the name and the table of each dependency in `[tool.poetry]`; a version has no keys."""
-    groups = (table(each, "dependencies") for each in table(settings, "group").values())
-    for each in (table(settings, "dependencies"), table(settings, "dev-dependencies"), *groups):
-        for name, entry in each.items():
-            yield from ((name, row) for row in rows(each, name) or [table(entry)])
+    parts = [table(settings, "dependencies"), table(settings, "dev-dependencies")]
+    parts += (table(group, "dependencies") for group in table(settings, "group").values())
+    for dependencies in parts:
+        for name, entry in dependencies.items():
+            for row in rows(dependencies, name) or [table(entry)]:
+                yield name, row
 
 
 def upload_repositories(name: str, environ: Mapping[str, str]) -> Iterator[NamedIndex]:
     """Yield the user's repositories, which share the logins of sources with the same name."""
     settings = table(read_toml(poetry_folder(environ) / "config.toml"), "repositories")
-    yield from (NamedIndex(str(table(settings, each).get("url")), name=each) for each in settings)
+    for repository in settings:
+        yield NamedIndex(str(table(settings, repository).get("url")), name=repository)
     if url := environ.get(f"POETRY_REPOSITORIES_{name_in_variables(name)}_URL"):
         yield NamedIndex(url, name=name)

@@ -52,18 +52,18 @@ if TYPE_CHECKING:
     from dpip.tools import Tool
 
 
-_NAME = r"\s*([\w.-]+)\s*(?:\[.*?\])?\s*(@)?"
+_NAME = r"\s*(?P<name>[\w.-]+)\s*(?:\[.*?\])?\s*(?P<has_url>@)?"
 
 
 class NotUnderstood(NamedTuple):
     """What dpip has read and does not obey, each as a sentence that names the place."""
 
     deciding: list[str]
-    """The tool may choose other files because of these."""
+    """The settings because of which the tool may choose other files."""
     others: list[str]
-    """Unknown keys, and others with which the tool may ask for further files."""
+    """Unknown keys, and other keys with which the tool may ask for further files."""
     for_builds: list[str]
-    """Beside a lock file: those that matter only if the tool has to build a dependency."""
+    """Beside a lock file, the settings that matter only if the tool has to build a dependency."""
 
 
 class UserProject:
@@ -103,21 +103,21 @@ class UserProject:
 
     @cached_property
     def reader(self) -> ProjectTool:
-        """The module of its tool."""
+        """The object that knows how this project's tool reads its files."""
         return project_tool(self.path)
 
     @property
     def tool(self) -> Tool:
-        """The tool that installs it."""
+        """The tool that installs the project."""
         return self.reader.tool
 
     def for_other_tools(self) -> Iterator[UserProject]:
-        """Yield a pyproject.toml for each tool but uv that installs it, or has indexes in it."""
+        """Yield the project as read by each tool but uv that installs it, or has indexes in it."""
         for reader in WITH_PYPROJECT:
-            if reader is not UV_PROJECTS and (
-                reader is self.reader
-                or reader.has_indexes_in(self.path.parent, self.folder.document.data)
-            ):
+            if reader is UV_PROJECTS:
+                continue
+            is_own_tool = reader is self.reader
+            if is_own_tool or reader.has_indexes_in(self.path.parent, self.folder.document.data):
                 project = UserProject(self.path, self.files, self._environ)
                 project.reader = reader
                 yield project
@@ -129,17 +129,17 @@ class UserProject:
 
     @property
     def root(self) -> ProjectFolder:
-        """The root of its workspace, or else its own folder."""
+        """The root of the project's workspace, or else the project's own folder."""
         return self.folder.root
 
     @property
     def members(self) -> dict[str, ProjectFolder]:
-        """The projects of its workspace, by name."""
+        """All projects of the workspace, by name."""
         return self.root.members
 
     @property
     def is_package(self) -> bool:
-        """Whether its tool builds the project in its folder."""
+        """Whether the tool builds the project itself, besides installing its dependencies."""
         document, switch = self.folder.document, self.reader.package_switch
         if switch and isinstance(said := document.find("tool", self.tool.name, switch), bool):
             return said
@@ -147,7 +147,7 @@ class UserProject:
 
     @cached_property
     def choice(self) -> Choice | None:
-        """What the selection means for it; None without one, or if it has no such parts."""
+        """The parts that the user has selected; None without a selection, or without such parts."""
         is_locked = self.path.name == self.tool.lock_name and self.reader in WITH_PYPROJECT
         has_parts = self.folder.document.data if is_locked else is_project(self.path)
         if self._selection is None or not has_parts:
@@ -173,7 +173,7 @@ class UserProject:
 
     @cached_property
     def requirements(self) -> list[tuple[ProjectInputs, list[Path]]]:
-        """The result of `read_everything` for any other file. Raises DynamicProject."""
+        """What the file requires, as `read_everything` returns it. Raises DynamicProject."""
         parts = read_everything(
             self.path,
             self.files,
@@ -188,9 +188,10 @@ class UserProject:
 
     @cached_property
     def settings(self) -> ProjectInputs:
-        """The options with which it is installed, even if its requirements are not known."""
+        """The options with which the project is installed, even if its requirements are unknown."""
         name, settings = self.path.name, ProjectInputs()
-        if not (is_lock(name) or name == self.tool.project_file != PROJECT_FILE):
+        is_pipfile = name == self.tool.project_file and name != PROJECT_FILE
+        if not (is_lock(name) or is_pipfile):
             with suppress(DynamicProject):
                 return self.requirements[0][0]
         if name in {PROJECT_FILE, UV_PROJECTS.tool.lock_name}:
@@ -204,7 +205,7 @@ class UserProject:
 
     @cached_property
     def indexes(self) -> Indexes:
-        """Where its tool looks for packages, and the rule by which it chooses."""
+        """Where the project's tool looks for packages, and the rule by which it chooses."""
         if self.reader in (UV_PROJECTS, PIP_PROJECTS) and not is_lock(self.path.name):
             check_no_skipped_index(self.path.absolute().parent, self._environ)
         if not self.tool.project_file:
@@ -220,12 +221,12 @@ class UserProject:
 
     @cached_property
     def ignored_settings(self) -> dict[str, Any]:
-        """By their place, the settings outside of the file that change its install."""
+        """The settings outside of the file that change its install but are not obeyed, by place."""
         return dict(self.reader.ignored_settings(self.path.absolute(), self._environ))
 
     @property
     def not_understood(self) -> NotUnderstood:
-        """What dpip does not obey in its files, and in the settings of its tool."""
+        """What dpip does not obey in the project's files, and in the settings of its tool."""
         outside = self.ignored_settings if self.tool.project_file else {}
         findings, for_builds = self.settings.findings, []
         if is_lock(self.path.name):
@@ -248,18 +249,16 @@ class UserProject:
 
     @cached_property
     def python(self) -> RequiresPython:
-        """The versions that it accepts. Errors are left to the other parts."""
+        """The versions of Python that the project accepts. Other parts report invalid files."""
         if script := script_of(self.path):
             return RequiresPython.parse(str(metadata_of(script).get("requires-python", "")))
         document: Table = {}
         with suppress(UsageError):
-            document = (
-                ProjectFiles(confines_includes=True).document(self.path.parent / PROJECT_FILE).data
-            )
+            confined = ProjectFiles(confines_includes=True)
+            document = confined.document(self.path.parent / PROJECT_FILE).data
         of_poetry = table(document, "tool", "poetry", "dependencies").get("python", "")
-        return RequiresPython.of_poetry(
-            str(table(document, "project").get("requires-python") or of_poetry)
-        )
+        specifier = table(document, "project").get("requires-python") or of_poetry
+        return RequiresPython.of_poetry(str(specifier))
 
     def names_without_source(self) -> set[str]:
         """Return the names that a pyproject.toml needs from an index, and gives no source."""
@@ -272,7 +271,7 @@ class UserProject:
         ]
         strings = (text for group in groups if isinstance(group, list) for text in group)
         matches = (re.match(_NAME, text) for text in strings if isinstance(text, str))
-        names = [each[1] for each in matches if each and not each[2]]
+        names = [match["name"] for match in matches if match and not match["has_url"]]
         # A path, a repository or a member of the workspace needs no index. Nor do its own extras.
         elsewhere = [
             *table(document, "tool", "uv", "sources"),
@@ -281,18 +280,21 @@ class UserProject:
         if root := workspace_root(self.path.absolute().parent):
             elsewhere += table(read_toml(root / "pyproject.toml"), "tool", "uv", "sources")
         for name, entry in poetry_dependencies(table(document, "tool", "poetry")):
-            (elsewhere if entry.keys() & {"source", "path", "git", "url"} else names).append(name)
+            if entry.keys() & {"source", "path", "git", "url"}:
+                elsewhere.append(name)
+            else:
+                names.append(name)
         return set(map(normalize, names)) - {normalize(str(name)) for name in elsewhere}
 
     def check_links(self) -> None:
-        """Raise UsageError if it, or a file with settings beside it, is a link out of a clone."""
-        names = (self.path.name, *(name for each in PROJECT_TOOLS for name in each.own_files))
-        for path in map(self.path.with_name, names):
+        """Raise UsageError if the project's file or a settings file is a link out of a clone."""
+        settings_files = [name for reader in PROJECT_TOOLS for name in reader.own_files]
+        for path in map(self.path.with_name, (self.path.name, *settings_files)):
             if not self.files.may_read(path):
                 raise UsageError(f"{path} is not read: it is outside of its repository or project")
 
     def install_commands(self, extras: Sequence[str] = ()) -> list[tuple[str, ...]]:
-        """Return the command that installs all that it names, then the tool's plain command.
+        """Return the command that installs the whole project, then the tool's plain command.
 
         There are two because extras may exclude each other. They run in `working_directory(path)`.
         With a selection, there is only the command for that.
@@ -304,12 +306,12 @@ class UserProject:
             return self.reader.install_commands(path)
         if not is_project(path):
             folder = working_directory(path).resolve()
-            return [
-                ("pip", "install", "-r", os.path.relpath(path.parent.resolve() / path.name, folder))
-            ]
+            relative = os.path.relpath(path.parent.resolve() / path.name, folder)
+            return [("pip", "install", "-r", relative)]
         groups = [f"--group={name}" for name in table(read_toml(path), "dependency-groups")]
+        with_extras = f".[{','.join(extras)}]" if extras else "."
         plain = ("pip", "install", "-e", ".")
-        wide = (*plain[:-1], f".[{','.join(extras)}]" if extras else ".", *groups)
+        wide = ("pip", "install", "-e", with_extras, *groups)
         return list(dict.fromkeys([wide, plain]))
 
     def _chosen_command(self, choice: Choice) -> tuple[str, ...]:

@@ -92,7 +92,7 @@ class ProjectReader:
         self._for_uv_pip = for_uv_pip
         self._outer = outer
         self._projects: dict[tuple[Path, str], _UsedParts] = {}
-        """By folder, and by the name of a script: each script is a project of its own."""
+        """The projects in use, by folder and script name. Each script is a project of its own."""
         self._configured: list[tuple[Path, str]] = []
         """The roots of workspaces, and the scripts, whose settings have been applied."""
 
@@ -237,7 +237,7 @@ class ProjectReader:
         # The constraints and overrides that this has added may have relative paths. These start at
         # the root, whose file has them, and not at the member that was named.
         for listed, start in zip(lists, lengths_before, strict=True):
-            listed[start:] = (self._located(each, project.root, ()) for each in listed[start:])
+            listed[start:] = (self._located(given, project.root, ()) for given in listed[start:])
 
     def finish(self) -> ProjectInputs:
         """Return all that was read, with the sources for the extras and groups that are used."""
@@ -249,7 +249,7 @@ class ProjectReader:
             project = used.project
             project_sources = sources_of_project(project, self._environ, used.groups)
             sources = self._unless_ignored(for_extras(project_sources, used.extras))
-            names = {each.requirement.name for each in used.requirements}
+            names = {given.requirement.name for given in used.requirements}
             if project.name in names and not sources_of(project.name, sources):
                 # A group that names the project itself does not mean a package of an index.
                 own = PackageSource(project.name, project.document.origin(("project", "name")))
@@ -257,7 +257,7 @@ class ProjectReader:
                 sources.append(local_source(own, project.folder, "."))
             inputs.sources += sources
             inputs.requirements += (
-                self._located(each, project, sources) for each in used.requirements
+                self._located(given, project, sources) for given in used.requirements
             )
         self._projects.clear()
         if self._for_uv_pip:
@@ -274,10 +274,10 @@ class ProjectReader:
                     " this override cancels the source"
                 )
 
-    def add_dependencies(self, folder: Path, extras: Collection[str]) -> str:
+    def add_dependencies(self, folder: Path, extras: Collection[str]) -> str | None:
         """Add the dependencies of a project that is required, with their sources. No build runs.
 
-        Returns the normalized name of the project; "" if only a build can tell it.
+        Returns the normalized name of the project; None if only a build can tell it.
         """
         project, inputs = ProjectFolder(folder, self.files), self.inputs
         # No index may be asked for a local project. Its name is excluded before the next step,
@@ -289,12 +289,12 @@ class ProjectReader:
         requirements, included = pyproject.with_extras(parts, extras, name)
         own = self._unless_ignored(for_extras(sources_of_project(project, self._environ), included))
         # The sources of a required folder apply to its own requirements only.
-        sources = [
-            source for each in requirements for source in sources_of(each.requirement.name, own)
-        ]
-        inputs.sources += (each for each in sources if each not in inputs.sources)
-        inputs.requirements += (self._located(each, project, sources) for each in requirements)
-        return name
+        sources: list[PackageSource] = []
+        for given in requirements:
+            sources += sources_of(given.requirement.name, own)
+        inputs.sources += (source for source in sources if source not in inputs.sources)
+        inputs.requirements += (self._located(given, project, sources) for given in requirements)
+        return name or None
 
     def _located(
         self, given: UserRequirement, project: ProjectFolder, sources: Iterable[PackageSource]
@@ -305,7 +305,7 @@ class ProjectReader:
             return given
         # A source comes before the URL in a requirement. But one with a marker leaves environments
         # in which the URL is still needed.
-        if any(not each.marker for each in sources_of(wanted.name, sources)):
+        if any(not source.marker for source in sources_of(wanted.name, sources)):
             return replace(given, requirement=replace(wanted, url=""))
         # The URL may be a relative path, or have variables such as `${PROJECT_ROOT}`.
         real = located(
@@ -316,7 +316,9 @@ class ProjectReader:
     def _unless_ignored(self, sources: Iterable[PackageSource]) -> list[PackageSource]:
         """Return the sources that --no-sources and uv's `no-sources-package` leave."""
         ignored = self.inputs.no_sources
-        return [] if ALL in ignored else [each for each in sources if each.name not in ignored]
+        if ALL in ignored:
+            return []
+        return [source for source in sources if source.name not in ignored]
 
 
 class _UsedParts:
@@ -380,14 +382,15 @@ def to_request(inputs: ProjectInputs, target: Target) -> ResolveRequest:
 def request_without(request: ResolveRequest, names: Collection[str]) -> ResolveRequest:
     """Return a request whose solution lacks some packages, whoever requires them."""
 
-    def kept(given: Iterable[UserRequirement]) -> tuple[UserRequirement, ...]:
-        return tuple(each for each in given if each.requirement.name not in names)
+    def kept(listed: Iterable[UserRequirement]) -> tuple[UserRequirement, ...]:
+        return tuple(given for given in listed if given.requirement.name not in names)
 
     # An override replaces all requirements on its project, and this marker is never true.
     never = (Requirement(name, marker="python_version < '0'") for name in sorted(set(names)))
+    exclusions = (UserRequirement(requirement, "--exclude") for requirement in never)
     return replace(
         request,
         requirements=kept(request.requirements),
         constraints=kept(request.constraints),
-        overrides=(*kept(request.overrides), *(UserRequirement(x, "--exclude") for x in never)),
+        overrides=(*kept(request.overrides), *exclusions),
     )

@@ -29,7 +29,7 @@ class Choice(NamedTuple):
     selection: PartSelection
     """The user's options, without the names that the project lacks."""
     parts: Parts
-    """What gets installed, with the groups that the tool takes by default."""
+    """The parts that get installed, with the groups that the tool takes by default."""
     offered: PartSelection
     """All groups, extras and members that the user could have named."""
 
@@ -96,6 +96,7 @@ def _extras(project: ProjectFolder, asked_for: Sequence[str]) -> Sequence[str]:
     if listed or of_poetry:
         return list(map(normalize, listed))
     try:
-        return [name for name in dependencies_of(project)[1] if name]
+        _, by_extra = dependencies_of(project)
+        return [name for name in by_extra if name]
     except DynamicProject:
         return asked_for

@@ -62,8 +62,8 @@ _OF_LOCKS = frozenset({"environments", "required-environments", "minimum-libc-ve
 class OuterSettings(msgspec.Struct):
     """uv's settings outside of the projects among the inputs, for one `ProjectReader`.
 
-    They are the variables, the files of the user and the system, and the nearest file in or above
-    the folder of each project and the working directory. Each applies once.
+    These settings are the variables, the files of the user and the system, and the nearest file in
+    or above the folder of each project and the working directory. Each applies once.
     """
 
     environ: Mapping[str, str]
@@ -72,7 +72,7 @@ class OuterSettings(msgspec.Struct):
     has_main_index: bool
     """Whether an option names the default index, which then replaces that of these settings."""
     applied: set[str] = set()
-    """The real paths of the files that count already."""
+    """The real paths of the files whose settings have been applied."""
 
     def take_files(self, root: ProjectFolder, own: Path) -> list[Path]:
         """Return the files that apply behind a project's `own`, by priority. Raises UsageError."""
@@ -161,7 +161,7 @@ class _File(msgspec.Struct):
     uv_table: Keys
     is_outer: bool = False
     is_found: bool = False
-    """Whether it is an outer file that is not the user's, and so may have come with a clone."""
+    """Whether this is an outer file that is not the user's, and so may have come with a clone."""
 
     def report(self, keys: Keys, effect: str = "is ignored", severity: Severity = "stop") -> None:
         """Note a key that is not obeyed."""
@@ -218,7 +218,7 @@ class _Places(msgspec.Struct):
                 self.report(setting, effect, "warning")
 
     def add_formats(self) -> None:
-        """Add which packages have no wheels, no builds or no sources."""
+        """Add to the inputs which packages must do without wheels, builds or sources."""
         no_binary, no_build, no_sources = (
             [name if name == ALL else normalize(name) for name in self.merged.packages(key)]
             for key in ("no-binary", "no-build", "no-sources")
@@ -245,8 +245,10 @@ class _Places(msgspec.Struct):
         inputs, default = self.inputs, default_index(self.merged)
         asked = asked_indexes(self.merged)
         if default and default.is_flat and len(asked) == 1:
-            inputs.no_index |= not (inputs.index_url or inputs.extra_index_urls)
-        # In the last place, such an index changes nothing. Before another one, it hides packages.
+            has_other_indexes = inputs.index_url or inputs.extra_index_urls
+            inputs.no_index |= not has_other_indexes
+        # An outer index that stands for the default one changes nothing in the last place, and is
+        # dropped. Before another index, it hides packages.
         while outer and asked and self.file_of(asked[-1].setting).is_outer:
             is_replaced = asked[-1].is_default and outer.has_main_index
             if not (is_replaced or outer.stands_for_default(asked[-1].url)):
@@ -265,7 +267,7 @@ class _Places(msgspec.Struct):
         if outer:
             # uv asks the indexes of its settings before those of requirements files.
             in_lines = {url for _, url in inputs.index_lines}
-            inputs.extra_index_urls.sort(key=in_lines.__contains__)
+            inputs.extra_index_urls.sort(key=lambda url: url in in_lines)
         if default and not default.is_flat:
             inputs.index_url = inputs.index_url or default.url
             if index_root(inputs.index_url) != index_root(default.url):
@@ -308,7 +310,7 @@ class _UvKeys(_File, kw_only=True):
             case "build-constraint-dependencies":
                 inputs.build_constraints += self.requirements(keys)
             case "exclude-dependencies":
-                inputs.excluded += [each.requirement.name for each in self.requirements(keys)]
+                inputs.excluded += [given.requirement.name for given in self.requirements(keys)]
             case "environments":
                 inputs.environments += self.markers(keys)
             case "required-environments":
@@ -343,9 +345,9 @@ class _UvKeys(_File, kw_only=True):
                 for name, date in document.get(dict, *keys).items():
                     inputs.exclude_newer_packages.setdefault(normalize(name), dates.cutoff(date))
             case "config-settings":
-                for name, given in document.get(dict, *keys).items():
-                    values = given if isinstance(given, list) else [given]
-                    inputs.config_settings += [f"{name}={each}" for each in values]
+                for name, written in document.get(dict, *keys).items():
+                    items = written if isinstance(written, list) else [written]
+                    inputs.config_settings += [f"{name}={item}" for item in items]
             case "proxy-index":
                 if has_foreign_proxy(value):
                     self.report(keys, "is ignored: dpip would ask the index, and not its mirror")
@@ -371,7 +373,7 @@ class _UvKeys(_File, kw_only=True):
         return [text for _, text in self.document.items(str, *keys)]
 
     def requirements(self, keys: Keys) -> list[UserRequirement]:
-        """Return a list of requirements. A rule about one dependent is reported."""
+        """Return the requirements under a key. Report any entry that is for one dependent only."""
         requirements = []
         for at, item in self.document.items(object, *keys):
             if isinstance(item, dict) and item.keys() - {"hashes"} == {"requirement"}:
@@ -391,8 +393,10 @@ class _UvKeys(_File, kw_only=True):
 
     def prerelease(self, keys: Keys, name: str) -> None:
         mode, inputs = self.document.get(str, *keys), self.inputs
-        if mode in {"allow", "disallow"}:
-            (inputs.all_releases if mode == "allow" else inputs.only_final).append(name)
+        if mode == "allow":
+            inputs.all_releases.append(name)
+        elif mode == "disallow":
+            inputs.only_final.append(name)
         elif mode not in {"if-necessary", "if-necessary-or-explicit"}:
             self.report(keys)
         elif name != ALL and self.merged.value("prerelease") in ("allow", "disallow"):
@@ -411,9 +415,8 @@ def _read_index_rows(file: _File, environ: Mapping[str, str], *, has_uv_settings
         for depth in range(1, len(table_keys)):
             document.get(dict, *table_keys[:depth])  # `[[tool.poetry]]` would hide its sources.
         indexes = reader.declared(path, document.data)
-        for (keys, row), index in zip(
-            list(document.items(dict, *table_keys)), indexes, strict=True
-        ):
+        rows = list(document.items(dict, *table_keys))
+        for (keys, row), index in zip(rows, indexes, strict=True):
             if file.is_outer and index.is_explicit and not index.is_default:
                 continue  # Only the sources of its own project can name it.
             for key in ("name", "url", "priority", "username", "password"):

@@ -1,7 +1,7 @@
 """Reads the dependencies that setuptools would find, without running the project's code.
 
-This is for commands that never build. It knows setup.cfg, the files that pyproject.toml names, and
-a setup.py whose arguments are literals. Whatever is not plainly literal counts as computed: this
+Commands that never build use this module. It knows setup.cfg, the files that pyproject.toml names,
+and a setup.py whose arguments are literals. Whatever is not plainly literal counts as computed: the
 module imitates neither setuptools' interpolation nor the way in which it merges these files.
 """
 
@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from dpip.projects.workspace import ProjectFolder
 
     Lines = dict[str, list[str]]
-    """Requirements as text: under "" the dependencies, then each extra."""
+    """Requirements as text, by the name of their extra. The plain dependencies have the key ""."""
 
 _ARGUMENTS = ("install_requires", "extras_require")
 _DYNAMIC = ("tool", "setuptools", "dynamic")
@@ -61,9 +61,9 @@ def read_setuptools(project: ProjectFolder) -> tuple[str, dict[str, list[UserReq
             # setuptools writes a marker behind the name of an extra: "extra:marker".
             extra, _, marker = key.partition(":")
             origin = str(project.folder / filename)
-            given, marker = _parsed(listed, origin), _checked(marker, origin)
+            parsed, marker = _parsed(listed, origin), _checked(marker, origin)
             parts.setdefault(normalize(extra), []).extend(
-                pyproject.under_markers(each, [marker]) for each in given
+                pyproject.under_markers(given, [marker]) for given in parsed
             )
     return name, parts
 
@@ -93,8 +93,9 @@ def _checked(marker: str, origin: str) -> str:
         raise type(error)(f"{origin}: {error.message}") from None
 
 
-def _parsed(lines: list[str], origin: str) -> Iterator[UserRequirement]:
-    for line in (each.partition(" #")[0].strip() for text in lines for each in text.splitlines()):
+def _parsed(texts: list[str], origin: str) -> Iterator[UserRequirement]:
+    lines = (line.partition(" #")[0].strip() for text in texts for line in text.splitlines())
+    for line in lines:
         if line and not line.startswith("#"):
             try:
                 yield UserRequirement(requirement.parse(line), origin)
@@ -151,7 +152,7 @@ def _in_setup_py(project: ProjectFolder, path: Path) -> tuple[str, Lines]:
         with warnings.catch_warnings(action="ignore"):
             tree = ast.parse(project.files.text(path))
         [call] = setup_calls(tree)
-        given = {each.arg: each.value for each in call.keywords}
+        given = {keyword.arg: keyword.value for keyword in call.keywords}
         if call.args or not given.keys().isdisjoint({None, "pbr", "distclass"}):
             raise unknown
         values = {key: _literal(given[key], tree) for key in _ARGUMENTS if key in given}
@@ -194,7 +195,7 @@ def setup_calls(tree: ast.Module) -> list[ast.Call]:
             calls.append(node)
     for call in calls:
         first, dot, rest = ast.unparse(call.func).partition(".")
-        functions = {f"{each}{dot}{rest}" for each in meanings.get(first, {"unknown"})}
+        functions = {f"{meaning}{dot}{rest}" for meaning in meanings.get(first, {"unknown"})}
         is_replaced = dot and ast.unparse(call.func) in meanings
         if is_replaced or not functions <= _SETUP_FUNCTIONS:
             raise ValueError("setup may be another function")
@@ -202,13 +203,17 @@ def setup_calls(tree: ast.Module) -> list[ast.Call]:
 
 
 def _literal(node: ast.expr, tree: ast.Module) -> Any:
-    """Return a literal, or that of a variable that is used nowhere else. Raises ValueError."""
+    """Return the value of a literal, or of a variable that is set to one and used only here.
+
+    Raises ValueError.
+    """
     if isinstance(node, ast.Name):
-        uses = sum(isinstance(each, ast.Name) and each.id == node.id for each in ast.walk(tree))
+        uses = sum(isinstance(other, ast.Name) and other.id == node.id for other in ast.walk(tree))
         values = [
-            each.value
-            for each in tree.body
-            if isinstance(each, ast.Assign) and list(map(ast.unparse, each.targets)) == [node.id]
+            statement.value
+            for statement in tree.body
+            if isinstance(statement, ast.Assign)
+            and list(map(ast.unparse, statement.targets)) == [node.id]
         ]
         if values and uses == 2:
             node = values[0]

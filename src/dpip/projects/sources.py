@@ -60,17 +60,20 @@ def sources_of_project(
     root = project.root
     own = [] if project is root else _uv_sources_in(project, project, groups)
     # The root's sources are the same for all members, except one that declares indexes itself.
-    key = project.folder if project.document.find(*UV, "index") else root.folder, frozenset(groups)
+    owner = project if project.document.find(*UV, "index") else root
+    key = owner.folder, frozenset(groups)
     if key not in root.inherited_sources:
         inherited = _uv_sources_in(root, project, groups)
         taken = set(map(normalize, root.document.get(dict, *_SOURCES)))
         origin = root.document.origin((*UV, "workspace")) if root.members else ""
-        inherited += (_member(x, origin) for name, x in root.members.items() if name not in taken)
+        inherited += (
+            _member(member, origin) for name, member in root.members.items() if name not in taken
+        )
         root.inherited_sources[key] = inherited
-    hidden = (
-        set() if project is root else set(map(normalize, project.document.get(dict, *_SOURCES)))
-    )
-    inherited = [each for each in root.inherited_sources[key] if each.name not in hidden]
+    hidden: set[str] = set()
+    if project is not root:
+        hidden.update(map(normalize, project.document.get(dict, *_SOURCES)))
+    inherited = [source for source in root.inherited_sources[key] if source.name not in hidden]
     return [*own, *inherited, *_poetry_sources(project), *_pdm_sources(project, environ)]
 
 
@@ -82,7 +85,7 @@ def _uv_sources_in(
 
 
 class TreeReader:
-    """`IndexConfig.read_tree` for one resolution, in which each workspace is read once."""
+    """Reads source trees for one resolution (`IndexConfig.read_tree`), and each workspace once."""
 
     def __init__(self) -> None:
         self._files: dict[Path | None, ProjectFiles] = {}
@@ -110,9 +113,12 @@ def _member(project: ProjectFolder, origin: str) -> PackageSource:
 
 
 def _entries(document: TomlDocument, *keys: str) -> Iterator[tuple[Keys, Any]]:
-    """Yield a value, or each item if it is a list."""
+    """Yield the value at `keys` with its keys, or each item if the value is a list."""
     value = document.find(*keys)
-    yield from document.items(object, *keys) if isinstance(value, list) else [(keys, value)]
+    if isinstance(value, list):
+        yield from document.items(object, *keys)
+    else:
+        yield keys, value
 
 
 def _checked_marker(document: TomlDocument, keys: Keys, *markers: str) -> str:
@@ -130,10 +136,9 @@ def _uv_sources(
         group, extra = (normalize(document.get(str, *keys, key)) for key in ("group", "extra"))
         if group and group not in groups:
             continue
-        marker = document.get(str, *keys, "marker"), f"extra == '{extra}'" if extra else ""
-        source = PackageSource(
-            normalize(name), document.origin(keys), marker=_checked_marker(document, keys, *marker)
-        )
+        for_extra = f"extra == '{extra}'" if extra else ""
+        marker = _checked_marker(document, keys, document.get(str, *keys, "marker"), for_extra)
+        source = PackageSource(normalize(name), document.origin(keys), marker=marker)
         yield _uv_source(source, owner, keys, project)
 
 
@@ -142,8 +147,8 @@ def _uv_source(
 ) -> PackageSource:
     document = owner.document
     entry = document.get(dict, *keys)
-    kind = next((each for each in UV_SOURCE_KEYS if each in entry), "")
-    if not kind:
+    kind = next((key for key in UV_SOURCE_KEYS if key in entry), None)
+    if kind is None:
         return replace(source, problem=f"it needs one of the keys {', '.join(UV_SOURCE_KEYS)}")
     others = entry.keys() - UV_SOURCE_KEYS[kind] - {kind, "marker", "extra", "group"}
     if unknown := sorted(key for key in others if entry[key] is not False):
@@ -184,8 +189,9 @@ def _direct(source: PackageSource, owner: ProjectFolder, keys: Keys) -> PackageS
         raise owner.document.error(keys, error.message) from None
     if "git" in entry:
         url = requirement_url(text("git"))
-        revision = text("rev") or text("tag") or text("branch")
-        return replace(source, url=f"{url}{f'@{revision}' if revision else ''}{fragment}")
+        if revision := text("rev") or text("tag") or text("branch"):
+            url += f"@{revision}"
+        return replace(source, url=url + fragment)
     if "url" in entry:
         return replace(source, url=text("url") + fragment)
     path = text("path") or text("file") or "."
@@ -199,7 +205,7 @@ def _direct(source: PackageSource, owner: ProjectFolder, keys: Keys) -> PackageS
 
 
 def _on_index(source: PackageSource, name: str, declared: Iterable[NamedIndex]) -> PackageSource:
-    named = (each for each in declared if each.name.lower() == name.lower())
+    named = (index for index in declared if index.name.lower() == name.lower())
     index = next(named, None)
     if index is None:
         return replace(source, problem=f"the project declares no index {name!r}")
@@ -239,10 +245,11 @@ def _poetry_source(project: ProjectFolder, name: str, keys: Keys) -> PackageSour
         return None
     source = PackageSource(normalize(name), document.origin(keys))
     pythons = RequiresPython.of_poetry(python)
-    markers = marker, pythons.marker, f"sys_platform == '{platform}'" if platform else ""
     if not pythons.is_valid:
         return replace(source, problem=f"dpip does not support python = {python!r}")
-    source = replace(source, marker=_checked_marker(document, keys, *markers))
+    for_platform = f"sys_platform == '{platform}'" if platform else ""
+    marker = _checked_marker(document, keys, marker, pythons.marker, for_platform)
+    source = replace(source, marker=marker)
     if is_direct:
         return _direct(source, project, keys)
     return _on_index(source, index, POETRY_PROJECTS.declared(Path(PROJECT_FILE), document.data))

@@ -79,7 +79,7 @@ class _Uv(ProjectTool):
         root = workspace_root(folder) or folder
         of_root = table(read_toml(root / PROJECT_FILE), "tool", "uv"), read_toml(root / "uv.toml")
         tables = table(pyproject, "tool", "uv"), *of_root
-        return any(each.get(key) for each in tables for key in _INDEX_KEYS)
+        return any(settings.get(key) for settings in tables for key in _INDEX_KEYS)
 
     def with_role(self, index: NamedIndex, row: Table) -> NamedIndex:
         return index._replace(
@@ -92,15 +92,13 @@ class _Uv(ProjectTool):
     def indexes(self, path: Path, environ: Mapping[str, str]) -> Indexes:
         settings = settings_of_uv((), path.parent, environ)
         if script := script_of(path):
-            # Its own table comes before all files.
+            # The script's own table comes before all files.
             own = table(metadata_of(script), "tool", "uv")
             settings = UvSettings({script: own, **settings.files}, environ)
-        # `settings.py` reads the flat ones, like --find-links.
-        found = Indexes(
-            tuple(x for x in asked_indexes(settings) if not x.is_flat),
-            strategy_of(settings) or "first-index",
-        )
-        has_default = any(each.is_default for each in found.declared)
+        # `settings.py` reads the flat indexes, like --find-links.
+        asked = tuple(index for index in asked_indexes(settings) if not index.is_flat)
+        found = Indexes(asked, strategy_of(settings) or "first-index")
+        has_default = any(index.is_default for index in asked)
         return found if has_default else found.adding([NamedIndex("", is_default=True)])
 
     def configured(self, folder: Path, environ: Mapping[str, str]) -> Iterable[NamedIndex]:
@@ -109,15 +107,15 @@ class _Uv(ProjectTool):
     def possible(self, command: CommandLine) -> Iterable[NamedIndex]:
         return written_indexes(possible_settings(command.argv, command.folder, command.environ))
 
-    def login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str]:
+    def login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str] | None:
         return login_in(environ, f"UV_INDEX_{name_in_variables(name)}")
 
     def settings(self, path: Path, environ: Mapping[str, str]) -> dict[Path, Table]:
         folder = Path(os.path.normpath(path.absolute().parent))
         # A project is read with the settings of its workspace, and a script only with its own.
-        read = (workspace_root(folder) or folder) if path.name == PROJECT_FILE else None
+        already_read = root_folder(folder) if path.name == PROJECT_FILE else None
         files = settings_of_uv((), folder, environ).files
-        return {each: settings for each, settings in files.items() if each.parent != read}
+        return {file: settings for file, settings in files.items() if file.parent != already_read}
 
     def check_no_mirror(self, folder: Path, environ: Mapping[str, str]) -> None:
         for place, _ in foreign_proxies(settings_of_uv((), folder, environ)):
@@ -141,12 +139,14 @@ class _Uv(ProjectTool):
         folder = path.parent
         settings, root = settings_of_uv((), folder, environ), root_folder(folder)
         yield from foreign_proxies(settings)
-        own = settings_of_uv((), folder, {**environ, **dict.fromkeys(_CONFIG_VARIABLES, "")}).files
+        # These variables may keep uv from reading the project's own settings.
+        without_variables = {**environ, **dict.fromkeys(_CONFIG_VARIABLES, "")}
+        usual_files = settings_of_uv((), folder, without_variables).files
         own_file = settings_file_in(root)
-        if own_file not in settings.files and any(map(is_deciding, own.get(own_file, ()))):
-            yield from (
-                (f"the variable {x}", environ[x]) for x in _CONFIG_VARIABLES if environ.get(x)
-            )
+        if own_file not in settings.files and any(map(is_deciding, usual_files.get(own_file, ()))):
+            for name in _CONFIG_VARIABLES:
+                if environ.get(name):
+                    yield f"the variable {name}", environ[name]
         files = (folder / PROJECT_FILE, root / PROJECT_FILE, own_file)
         of_project = [index for file in files for index in self.declared(file, read_toml(file))]
         for index in declared_indexes(settings):
@@ -157,9 +157,9 @@ class _Uv(ProjectTool):
                 for key, value in _stopping_keys(index).items():
                     if not (is_lock(path.name) and only_guides_resolving(key)):
                         yield f"{key} of an index in {file}", value
-            # Such a variable also moves the packages that have this index as their source.
-            named = (each for each in of_project if each.name == index.name)
-            if variable and index.name and any(each.url != index.url for each in named):
+            # A variable also moves the packages that have the index of its name as their source.
+            urls_in_project = {own.url for own in of_project if own.name == index.name}
+            if variable and index.name and urls_in_project - {index.url}:
                 yield f"the index {index.name} in the variable {variable}", index.url
 
     def install_commands(self, path: Path) -> list[tuple[str, ...]]:
@@ -185,9 +185,8 @@ def settings_of_uv_pip(folder: Path, environ: Mapping[str, str]) -> UvSettings:
 def check_no_skipped_index(folder: Path, environ: Mapping[str, str]) -> None:
     """Raise UsageError if uv would take an index from a file that dpip's search passes over."""
     trusted = settings_of_uv((), folder, environ).files
-    for path, settings in settings_of_call(
-        Call(), folder, environ, with_foreign=True
-    ).files.items():
+    seen_by_uv = settings_of_call(Call(), folder, environ, with_foreign=True).files
+    for path, settings in seen_by_uv.items():
         of_file = UvSettings({path: settings}, {})
         keys = {setting.key for setting in of_file.written}
         if path not in trusted and not keys.isdisjoint((*_INDEX_KEYS, *_OTHER_PLACE_KEYS)):
@@ -239,36 +238,37 @@ def python_preference(folder: Path, environ: Mapping[str, str]) -> str:
 
 
 def strategy_of(settings: UvSettings) -> IndexStrategy | None:
-    """Return `index-strategy`; None if it is not set, or invalid."""
-    return next((each for each in _STRATEGIES if each == settings.value("index-strategy")), None)
+    """Return uv's setting `index-strategy`; None if it is not set, or invalid."""
+    value = settings.value("index-strategy")
+    return next((strategy for strategy in _STRATEGIES if strategy == value), None)
 
 
 def written_indexes(settings: UvSettings) -> list[NamedIndex]:
-    """Return all indexes, also overridden ones, for callers that must not miss any."""
+    """Return all indexes in uv's settings, even overridden ones, so that a caller misses none."""
     return _indexes_in(settings.written, is_for_pip=settings.is_for_pip)
 
 
 def declared_indexes(settings: UvSettings) -> list[NamedIndex]:
     """Return the indexes in force by priority, also explicit ones and unused default ones."""
     found: dict[str | int, NamedIndex] = {}
-    for position, index in enumerate(
-        _indexes_in(settings.in_force, is_for_pip=settings.is_for_pip)
-    ):
+    in_force = _indexes_in(settings.in_force, is_for_pip=settings.is_for_pip)
+    for position, index in enumerate(in_force):
         found.setdefault(index.name or position, index)
     return list(found.values())
 
 
 def default_index(settings: UvSettings) -> NamedIndex | None:
-    """Return the index in the place of the public one; None if there is none but explicit ones."""
-    return next((x for x in declared_indexes(settings) if x.is_default and not x.is_explicit), None)
+    """Return the index that takes PyPI's place, if any. An explicit index does not count."""
+    defaults = (index for index in declared_indexes(settings) if index.is_default)
+    return next((index for index in defaults if not index.is_explicit), None)
 
 
 def asked_indexes(settings: UvSettings) -> list[NamedIndex]:
     """Return the indexes that uv asks for any package, in its order, without an implied PyPI."""
     declared = [] if settings.value("no-index") is True else declared_indexes(settings)
-    extra = [each for each in declared if not each.is_default]
-    default = [each for each in declared if each.is_default][:1]
-    return [each for each in (*extra, *default) if not each.is_explicit]
+    extra = [index for index in declared if not index.is_default]
+    default = [index for index in declared if index.is_default][:1]
+    return [index for index in (*extra, *default) if not index.is_explicit]
 
 
 def _indexes_in(settings: Iterable[UvSetting], *, is_for_pip: bool) -> list[NamedIndex]:
@@ -277,10 +277,10 @@ def _indexes_in(settings: Iterable[UvSetting], *, is_for_pip: bool) -> list[Name
         key = "index" if setting.variable == "UV_DEFAULT_INDEX" else setting.key
         return is_for_pip and setting.file is not None, _INDEX_KEYS.index(key)
 
-    ordered = sorted((each for each in settings if each.key in _INDEX_KEYS), key=priority)
+    ordered = sorted((setting for setting in settings if setting.key in _INDEX_KEYS), key=priority)
     found = [index for setting in ordered for index in _indexes_of(setting) if index.url]
     # In place of a URL, a variable may have the name of any index in a file.
-    by_name = {each.name: each for each in reversed(found) if each.file is not None}
+    by_name = {index.name: index for index in reversed(found) if index.file is not None}
     for position, index in enumerate(found):
         if index.file is None and (named := by_name.get(index.url)):
             found[position] = index._replace(url=named.url, name=named.name, is_flat=named.is_flat)
@@ -309,7 +309,7 @@ def is_script(path: str | Path) -> bool:
 
 
 def script_of(path: Path) -> Path | None:
-    """Return a script for itself and for its lock file; None for other files."""
+    """Return the script that a file is, or whose lock file it is; None for other files."""
     script = path.with_suffix("") if path.suffix == ".lock" and path.stem.count(".") else path
     return script if is_script(script) else None
 

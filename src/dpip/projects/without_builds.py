@@ -69,9 +69,9 @@ __all__ = [
 ]
 
 MAX_PARTS = 200
-"""With more extras and groups than this, they are not also read one by one."""
+"""If a project has more extras and groups than this, they are not also read one by one."""
 MAX_WHEELS = 10_000
-"""Number of files that are looked at in a folder of --find-links."""
+"""The most files that are looked at in a folder of --find-links."""
 HOOK_REQUIRES = {
     "hatchling": ("editables",),
     "mesonpy": ("ninja", "patchelf; sys_platform == 'linux'"),
@@ -109,12 +109,13 @@ def read_everything(
         parts = [(sorted(chosen.extras), sorted(chosen.groups))]
     elif is_project(path):
         project = ProjectFolder(path.parent, files)
-        extras = [extra for extra in dependencies_of(project)[1] if extra]
+        _, by_extra = dependencies_of(project)
+        extras = [extra for extra in by_extra if extra]
         groups = pyproject.group_names(project.document)
         if extras or groups:
             parts.insert(0, (extras, groups))
-        parts += [([each], []) for each in extras]
-        parts += [([], [each]) for each in groups]
+        parts += [([extra], []) for extra in extras]
+        parts += [([], [group]) for group in groups]
         parts = parts if len(parts) <= MAX_PARTS else parts[:2]
     directory = working_directory(path)
     for_uv_pip = not (is_project(path) or is_script(path))
@@ -162,7 +163,7 @@ def _has_valid_paths(path: Path, directory: Path) -> bool:
     text_of = ProjectFiles().includes()
     reader = requirements_txt.RequirementsReader(text_of, str(directory), {}, keep_going=True)
     try:
-        urls = [each.requirement.url for each in reader.read(str(path)).requirements]
+        urls = [given.requirement.url for given in reader.read(str(path)).requirements]
         for url in urls:
             if folder := folder_of(url):
                 if not _has_project(folder):
@@ -196,11 +197,11 @@ def build_requires(text: str, where: str) -> tuple[UserRequirement, ...]:
         raise UsageError(f"{where} is not valid TOML: {error}") from None
     backend = re.split(r"[.:]", system.backend)[0]
     lines = (*system.requires, *HOOK_REQUIRES.get(backend, ()))
-    given = (
+    parsed = (
         requirements_txt.parse_requirement(line, working_directory=".", origin=where)
         for line in lines
     )
-    return tuple(each for each in given if not each.requirement.url)
+    return tuple(given for given in parsed if not given.requirement.url)
 
 
 def archive_build_requires(path: Path, filename: str) -> tuple[UserRequirement, ...]:
@@ -226,10 +227,10 @@ class _LocalPackages:
         self.seen: set[tuple[str, tuple[str, ...]]] = set()
         self.folders: dict[Path, None] = {}
         self.urls: dict[str, str] = {}
-        """Those of the local projects, wheels and repositories so far, by name."""
+        """The URLs of the local projects, wheels and repositories found so far, by name."""
         # As in pip, a folder is looked for beside the file first. The reader has done that.
         named = map(Path, self.inputs.find_links)
-        places = [each if each.is_dir() else directory / each for each in named]
+        places = [path if path.is_dir() else directory / path for path in named]
         self.wheels = [
             wheel for place in places for wheel in islice(place.glob("*.whl"), MAX_WHEELS)
         ]
@@ -266,12 +267,18 @@ class _LocalPackages:
     def _remove_other_urls(self) -> None:
         """Remove the sources, overrides and constraints whose URLs the resolver must not open."""
         inputs = self.inputs
-        left_out = [x for x in inputs.sources if x.problem or not self._is_for_resolver(x.url)]
-        direct = [each.name for each in left_out if self._applies(each.marker)]
+        left_out = [
+            source
+            for source in inputs.sources
+            if source.problem or not self._is_for_resolver(source.url)
+        ]
+        direct = [source.name for source in left_out if self._applies(source.marker)]
         inputs.excluded = sorted({*inputs.excluded, *direct} - {""})
-        inputs.sources = [each for each in inputs.sources if each not in left_out]
+        inputs.sources = [source for source in inputs.sources if source not in left_out]
         for listed in (inputs.overrides, inputs.constraints):
-            for given in [x for x in listed if not self._is_for_resolver(x.requirement.url)]:
+            for given in list(listed):
+                if self._is_for_resolver(given.requirement.url):
+                    continue
                 listed.remove(given)
                 limit = given.requirement
                 if self._applies(limit.marker) and limit.name not in inputs.excluded:
@@ -307,11 +314,11 @@ class _LocalPackages:
     def _source_of(self, given: UserRequirement) -> PackageSource | None:
         """Return the source that a requirement or a setting names for a package, if any."""
         name, inputs = given.requirement.name, self.inputs
-        for each in (*inputs.overrides, *inputs.constraints):
-            limit = each.requirement
+        for entry in (*inputs.overrides, *inputs.constraints):
+            limit = entry.requirement
             if limit.url and limit.name == name and self._applies(limit.marker):
                 return PackageSource(
-                    name, each.origin, limit.url, written=each.written, marker=limit.marker
+                    name, entry.origin, limit.url, written=entry.written, marker=limit.marker
                 )
         if given.requirement.url:
             return PackageSource(name, given.origin, given.requirement.url, written=given.written)
@@ -336,13 +343,13 @@ class _LocalPackages:
         else:
             self.inputs.not_on_index.append(not_fetched(written, is_git=url.startswith("git+")))
 
-    def _remember(self, name: str, url: str) -> None:
+    def _remember(self, name: str | None, url: str) -> None:
         """Let a name stand for a package at a URL, also where its extras were asked for earlier."""
         if not name or name in self.urls:
             return
         self.urls[name] = url
-        named = [each for each in self.inputs.requirements if each.requirement.name == name]
-        self.inputs.requirements += [each for each in named if each.requirement.extras]
+        named = [given for given in self.inputs.requirements if given.requirement.name == name]
+        self.inputs.requirements += [given for given in named if given.requirement.extras]
 
     def _linked_wheel(self, given: UserRequirement) -> PackageSource | None:
         """Return the newest fitting wheel in --find-links, for the platforms that have any."""
@@ -367,12 +374,12 @@ class _LocalPackages:
         # Another requirement on a name in --find-links may want another of its wheels.
         if record.name not in self.inputs.linked:
             self._remember(record.name, file_url(path))
-        for each in record.requires:
+        for dependency in record.requires:
             meanings = {
-                algebra.given_extra(algebra.from_text(each.marker), extra)
+                algebra.given_extra(algebra.from_text(dependency.marker), extra)
                 for extra in ("", *given.requirement.extras)
             }
             self.inputs.requirements += [
-                UserRequirement(replace(each, marker=marker), given.origin)
+                UserRequirement(replace(dependency, marker=marker), given.origin)
                 for marker in sorted(map(algebra.text, filter(algebra.is_possible, meanings)))
             ]

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 UV = ("tool", "uv")
 _WORKSPACE = (*UV, "workspace")
 MAX_MATCHES = 100_000
-"""The folders that the patterns for members may search. Through links, `**` hardly ends."""
+"""The most folders that the patterns for members may search. Through links, `**` hardly ends."""
 
 
 class ProjectFolder:
@@ -48,17 +48,17 @@ class ProjectFolder:
         self.is_script = script is not None
         self.document = script or files.document(self.folder / PROJECT_FILE)
         self.inherited_sources: dict[object, list[PackageSource]] = {}
-        """Where `sources.py` keeps what the members of this root have in common."""
+        """A cache of `sources.py`: the sources that the members of this root have in common."""
 
     @property
     def name(self) -> str:
-        """The normalized name; empty if pyproject.toml has none."""
+        """The project's normalized name. As in a `Requirement`, "" is a name not known yet."""
         get = self.document.get
         return normalize(get(str, "project", "name") or get(str, "tool", "poetry", "name"))
 
     @property
     def version(self) -> str:
-        """The version in pyproject.toml; empty if only a build can tell it."""
+        """The version in pyproject.toml. As in a `SourceTree`, "" leaves it to a build."""
         find = self.document.find
         return str(find("project", "version") or find("tool", "poetry", "version") or "")
 
@@ -69,17 +69,17 @@ class ProjectFolder:
 
     @property
     def is_virtual(self) -> bool:
-        """Whether only its dependencies are installed."""
+        """Whether only the project's dependencies are installed, and not the project itself."""
         return self.document.find(*UV, "package") is False
 
     @property
     def is_managed(self) -> bool:
-        """Whether uv locks it. Otherwise it is no member of a workspace."""
+        """Whether uv locks the project. An unmanaged project is no member of a workspace."""
         return self.document.find(*UV, "managed") is not False
 
     @cached_property
     def root(self) -> ProjectFolder:
-        """The root of its workspace; itself, if it belongs to none."""
+        """The root of the project's workspace, or the project itself if it belongs to none."""
         if self.is_script or not self.document.data:
             return self
 
@@ -92,7 +92,7 @@ class ProjectFolder:
 
     @cached_property
     def member_folders(self) -> list[Path]:
-        """The folders of the workspace whose root this is, with itself; else empty."""
+        """The folders of the workspace, if this project is its root; else an empty list."""
         if self.document.find(*_WORKSPACE) is None:
             return []
         workspace = self.document.get(dict, *_WORKSPACE)

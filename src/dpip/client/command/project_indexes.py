@@ -34,11 +34,13 @@ def extra_indexes(command: ToolCommand) -> list[NamedIndex]:
     """
     found = (
         NamedIndex(
-            root, is_explicit=not each.for_all_names, file_origin=index_root(each.file_origin) or ""
+            root,
+            is_explicit=not index.for_all_names,
+            file_origin=index_root(index.file_origin) if index.file_origin else None,
         )
-        for each in _all_indexes(command)
+        for index in _all_indexes(command)
         # One that `dpip setup` has added is not the user's, and never gets a private name.
-        if not each.name.startswith(SETUP_INDEX_PREFIX) and (root := index_root(each.url))
+        if not index.name.startswith(SETUP_INDEX_PREFIX) and (root := index_root(index.url))
     )
     return list(dict.fromkeys(found))[:MAX_INDEXES]
 

@@ -462,7 +462,7 @@ def backend(name: str, *requires: str) -> str:
 def test_what_a_build_needs(name: str, text: str, more: str, doubt: str) -> None:
     found = build_needs({name: IMPORT * (name == "setup.py") + text}, "app")
     assert more in [str(each.requirement) for each in found.requires]
-    assert found.doubt == (doubt and f"the build of app may fetch more, through {doubt}")
+    assert found.doubt == (f"the build of app may fetch more, through {doubt}" if doubt else None)
 
 
 UV_LOCK = """version = 1
