@@ -52,8 +52,7 @@ class CacheExtensions:
     file_sources: Sequence[BlobSource] = ()
     """Sources that are asked for a file by its hash, in order, before it is fetched by its URL."""
     peers: Peers | None = None
-    """Reports whether the node has peers, or expects to find some soon.
-    """
+    """Reports whether the node has peers, or expects to find some soon."""
     metadata_peers: MetadataPeers | None = None
     """Peers that are asked for a wheel's metadata file (PEP 658) if its host does not send it."""
     remote_files: Sequence[RemoteFiles] = ()

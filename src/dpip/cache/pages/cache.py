@@ -137,7 +137,7 @@ class _Lookup:
     stored: StoredAnswer | None
     fallback_caches: Sequence[PageCache]
     expiry: object | None
-    """The page's mark in the cache's `Expiry` at that moment."""
+    """The page's mark in the cache's `Expiry` at the time of the call."""
 
     @property
     def name(self) -> str:
@@ -196,7 +196,7 @@ class PageCache:
         self._failures: dict[str, _Failures] = {}
         self._expiry = Expiry()
         self.requests = 0
-        """Requests to the source since the node started, for the metrics."""
+        """The number of requests to the source since the node started, for the metrics."""
 
     async def get(
         self,
@@ -233,9 +233,9 @@ class PageCache:
         state = self._state(lookup)
         match decide(request, state, self._now(), client.policy):
             case FreshnessDecision.FRESH:
-                left = min(client.policy.max_age, state.index_max_age)
-                left -= self._now() - (state.confirmed_at or 0.0)
-                return replace(self._stored_page(lookup.stored), fresh_for=left)
+                max_age = min(client.policy.max_age, state.index_max_age)
+                age = self._now() - (state.confirmed_at or 0.0)
+                return replace(self._stored_page(lookup.stored), fresh_for=max_age - age)
             case FreshnessDecision.ABSENT:
                 raise ProjectNotFound(f"the index has no project {name!r}", project=name)
             case FreshnessDecision.ASK:
@@ -311,9 +311,8 @@ class PageCache:
         record, content = lookup.stored
         is_expired = self._expiry.covers(record)
         if content is None:
-            return replace(
-                state, absent=True, confirmed_at=None if is_expired else record.confirmed_at
-            )
+            confirmed_at = None if is_expired else record.confirmed_at
+            return replace(state, absent=True, confirmed_at=confirmed_at)
         if is_expired or not (client.can_use(content) and client.is_current(record.etag)):
             # The page is never fresh, but is still the fallback in an outage. For example, it came
             # as JSON and this tool reads only HTML, or mirror.toml has changed since.
@@ -359,16 +358,15 @@ class PageCache:
             return page
 
     def _join_or_start(self, lookup: _Lookup) -> asyncio.Task[Page]:
-        """Return the running request for a page. Start one unless a client can join another's."""
+        """Return the task that asks for a page: another client's if possible, or else a new one."""
         key, now = lookup.key, time.monotonic()
         if (running := self._running.get(key)) is not None:
             # A tool that tries again after its time-out expects a new connection.
             is_retry = lookup.client.is_tool and now - running.began > self._timeouts.shared_request
             if not is_retry:
                 return running.task
-        running = _Running(
-            asyncio.create_task(self._fetch_and_store(lookup), name=lookup.name), now
-        )
+        task = asyncio.create_task(self._fetch_and_store(lookup), name=lookup.name)
+        running = _Running(task, now)
         self._running[key] = running
         self._tasks.add(running.task)
         running.task.add_done_callback(lambda _: self._on_done(lookup, running))
@@ -399,7 +397,9 @@ class PageCache:
             self._failures.pop(name, None)
         elif not client.is_tool:
             previous, recoveries = self._failures.get(name), client.health.recoveries
-            number = previous.number + 1 if previous and previous.recoveries == recoveries else 1
+            number = 1
+            if previous is not None and previous.recoveries == recoveries:
+                number = previous.number + 1
             self._failures[name] = _Failures(
                 number=number, last_at=self._now(), last_error=error, recoveries=recoveries
             )
@@ -519,13 +519,13 @@ class PageCache:
         store = self._store_answer if answer.is_modified else self._confirm
         page = await store(lookup, answer)
         cookies = answer.response.cookies if answer.response else ()
-        allowed = answer.response.max_age if answer.response and not answer.stale else 0
+        max_age = answer.response.max_age if answer.response and not answer.stale else 0
         return replace(
             page,
             is_stale=answer.stale,
             is_outage=answer.is_outage,
             cookies=cookies,
-            fresh_for=min(lookup.client.policy.max_age, allowed),
+            fresh_for=min(lookup.client.policy.max_age, max_age),
         )
 
     async def _confirm(self, lookup: _Lookup, fetched: Fetched) -> Page:
@@ -559,7 +559,7 @@ class PageCache:
 
         The node's own client delivers a decoded page, which is stored at once. A tool's client
         delivers the bytes of the response, because the tool may not need more. If the catalog has
-        nothing about the project yet, those are usually decoded and stored in the background.
+        nothing about the project yet, these bytes are usually decoded and stored in the background.
         """
         if fetched.project is not None:
             return await self._store_decoded(lookup, fetched, self._now())
@@ -592,7 +592,7 @@ class PageCache:
         return await self._store_decoded(lookup, fetched, now)
 
     async def _store_decoded(self, lookup: _Lookup, fetched: Fetched, now: float) -> Page:
-        """Store a decoded page at once, and return it with what the catalog knows besides."""
+        """Store a decoded page at once, and return it with the facts that the catalog adds."""
         name, client = lookup.name, lookup.client
         stored = self.last_answer(name, client)
         if stored is not None and fetched.project is not None:
@@ -678,8 +678,8 @@ class PageCache:
     # Changes that no request has caused
 
     async def refresh(self, name: str) -> None:
-        """Ask the source now and past all caches, even if the stored page is fresh."""
-        # These may have started before the caller's change. None may be joined, or end later.
+        """Ask the source for a page now, bypassing all caches, even if the stored one is fresh."""
+        # Running requests may predate the caller's change, so they must end before this one starts.
         if earlier := [running.task for key, running in self._running.items() if key[0] == name]:
             await asyncio.wait(earlier)
         await self._ask(self._look_up(PageRequest(name, Freshness.RELOADED), self.client))
@@ -713,13 +713,13 @@ class PageCache:
         await asyncio.wrap_future(self.catalog.put_absence(absent))
 
     def expire(self, name: str) -> None:
-        """Ask the source at the next request, even if the page is fresh."""
+        """Make the next request for a page ask the source, even if the stored page is fresh."""
         # The record keeps its time, which is that of the source's last response.
         if self.catalog.page_record(name) is not None:
             self._expiry.expire(name)
 
     def expire_all(self) -> None:
-        """Ask the source for each page at its next request."""
+        """Make the next request for any page ask the source."""
         self._expiry.expire_all(self._now())
         self._failures.clear()
 
@@ -768,6 +768,7 @@ def _yanked_filenames(project: Project) -> set[str]:
 
 def _is_worth_storing(refusal: IndexRefusal, stored: StoredAnswer | None) -> bool:
     """Return whether an index's refusal of a tool's request takes the place of a stored answer."""
+    # A 407 is a proxy's demand for credentials, and says nothing about the page.
     if stored is None:
         return refusal.status != 407
     if stored.content is not None:

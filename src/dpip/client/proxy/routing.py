@@ -1,8 +1,8 @@
 """The routing of one command: which of its requests go to the node, and what the node is told.
 
-A request reaches it in one of two ways, which both ask the command's `Routing`. Tools such as pip
-and uv send their requests to a proxy (`proxy.py`). dpip's own installer and resolver send theirs
-straight to the node (`direct.py`), and need no proxy.
+Tools such as pip and uv send their requests to a proxy (`proxy.py`). dpip's own installer and
+resolver need no proxy, and send theirs straight to the node (`direct.py`). Both ways ask the
+command's `Routing`.
 
 The node answers for the hosts of the command's indexes. If the user has rules, such as blocks or
 private names, or is offline, it answers for all hosts, because a script may name an index that dpip
@@ -63,7 +63,7 @@ class NodeAccess(NamedTuple):
     The node does not revalidate a page that it has validated since then. None for other commands.
     """
     command_id: str = ""
-    """For the header `COMMAND_ID`. The proxy itself may run in another process."""
+    """The command's identifier in the header `COMMAND_ID`. The proxy may be another process."""
     is_own_command: bool = False
     """Whether the only client is dpip itself, see `own_commands.py`."""
     is_offline: bool = False
@@ -74,9 +74,10 @@ class NodeAccess(NamedTuple):
     is part of the cache key for unverified metadata and for built wheels.
     """
     writes_pylock: bool = False
+    """Whether the command writes a lock file with the URLs of files, as `pip lock` does."""
     host_names: tuple[str, ...] = ()
     """Further names by which tools may know the node."""
-    public_index: str = ""
+    public_index: str | None = None
     """The URL of PyPI's pages, if the node's own index answers for them."""
 
     def is_at(self, origin: Origin) -> bool:
@@ -90,13 +91,15 @@ class NodeAccess(NamedTuple):
         an offline node takes its place, as when a snapshot is tried in an empty home.
         """
         own = OwnUrls(self.url).find(url)
-        return own.is_from_setup if own else self.is_offline and is_of_any_setup(url)
+        if own is not None:
+            return own.is_from_setup
+        return self.is_offline and is_of_any_setup(url)
 
     def without_setup(self, origin: Origin, path: str) -> tuple[Origin, str]:
         """Return what a tool would have requested if `dpip setup` had not changed its settings.
 
-        No variable can take back just those settings: it would also override others, such as the
-        index in the pip.conf of an environment. So the requests are taken back instead.
+        No variable can undo only the settings of `dpip setup`: it would also override others, such
+        as the index in the pip.conf of an environment. So the requests are changed back instead.
         """
         if not (path.startswith(SETUP_PREFIX) and self.is_from_setup(origin.url + path)):
             return origin, path
@@ -143,7 +146,8 @@ class Routing:
         self.node = node
         self.settings = settings
         self.report = report or ProxyReport()
-        self.has_rules = self.report.has_rules = has_rules
+        self.has_rules = has_rules
+        self.report.has_rules = has_rules
         self.intercepts_all_hosts = exempt_urls is not None
         self.expects_any_url = expects_any_url
         self.named_files = named_files or NamedFiles()
@@ -151,16 +155,17 @@ class Routing:
         self.extra: dict[Origin, dict[str, bool]] = {}
         """The extra indexes that have pages or files on each origin: {origin: {index URL: bool}}.
         The bool is True if tools ask the index for every project, and not only for chosen ones."""
-        self.add_extra(extra, {*map(origin_of, origin_urls)})
+        given_origins = {origin_of(url) for url in origin_urls}
+        self.add_extra(extra, given_origins)
         # `may_intercept` reads only `known_origins`, and `_left_to_tools` for any other origin.
-        self.index_origins = {*map(origin_of, origin_urls), *self.extra}
+        self.index_origins = {*given_origins, *self.extra}
         """The origins of the indexes that are known at the start of the command."""
         self.known_origins = {origin_of(node.url), *self.index_origins}
         """The node's origin and `index_origins`, less any that `stop_intercepting` has removed."""
-        self._left_to_tools: set[Origin] = {*map(origin_of, exempt_urls or ())}
+        self._left_to_tools: set[Origin] = {origin_of(url) for url in exempt_urls or ()}
         """Origins that tools reach by themselves: exempt ones, and those of `stop_intercepting`."""
         self._page_indexes_by_project: dict[str, frozenset[str]] = {}
-        """By project, the indexes from which tools have got its page."""
+        """The indexes from which tools have got a project's page, by project."""
         self._lock = threading.Lock()
 
     def add_extra(self, extra: Iterable[NamedIndex], upstream: Collection[Origin]) -> None:
@@ -184,7 +189,8 @@ class Routing:
     def indexes_for_all_names(self) -> tuple[str, ...]:
         """Return the URLs of the extra indexes that tools ask for every project."""
         # A copy, because another thread may add a host.
-        urls = {url for indexes in self.extra.copy().values() for url in indexes if indexes[url]}
+        by_origin = self.extra.copy()
+        urls = {url for indexes in by_origin.values() for url in indexes if indexes[url]}
         return tuple(sorted(urls))[:MAX_INDEXES_PER_REQUEST]
 
     def stop_intercepting(self, origin: Origin) -> bool:
@@ -225,9 +231,9 @@ class Routing:
     def expected(self, url: str) -> tuple[tuple[str, ...], NamedFile]:
         """Return where the node can find the expected hash of the file at `url`.
 
-        That is the indexes from which tools have read the page of the file's project, and what the
-        command itself says about the URL: its hash, and whether it is *direct*, which means that a
-        requirement names it, as in `lamp @ https://files.example/lamp-1.0.tar.gz`.
+        The first result is the indexes from which tools have read the page of the file's project.
+        The second is what the command itself says about the URL: its hash, and whether it is
+        *direct*, which means that a requirement names it, as in `lamp @ URL`.
         """
         filename = unquote(url.partition("?")[0].rpartition("/")[2])
         project = project_from_filename(filename.removesuffix(".metadata"))
@@ -269,5 +275,6 @@ class Routing:
         try:
             return self.node.connect()
         except DpipError as error:
-            self.report.node_errors.add("; ".join(filter(None, (error.message, error.hint))))
+            parts = [part for part in (error.message, error.hint) if part]
+            self.report.node_errors.add("; ".join(parts))
             raise

@@ -159,8 +159,8 @@ def open_node_session(
             and temporary_home.is_temporary()
             and not temporary_home.is_worth_a_node(command, settings)
         )
-        work = partial(meanwhile, argv, user_environ) if meanwhile else None
-        node = None if skips_node else _ask_node(command, settings, additions, work)
+        while_node_starts = partial(meanwhile, argv, user_environ) if meanwhile else None
+        node = None if skips_node else _ask_node(command, settings, additions, while_node_starts)
     except DpipError as error:
         if node_use is NodeUse.REQUIRED:
             raise
@@ -208,9 +208,9 @@ def open_node_session(
             other_urls.append(access.url)
         proxy_options = ProxyOptions(
             other_urls=other_urls,
-            # This decides about clients that the proxy cannot identify. A package tool that is
-            # taken for another program misses the cache, the rules and offline mode. Another
-            # program that is taken for a package tool may fail.
+            # `expects_tools` decides about clients that the proxy cannot identify. A package tool
+            # that is taken for another program misses the cache, the rules and offline mode.
+            # Another program that is taken for a package tool may fail.
             expects_tools=command.tool.is_known or run.has_rules or access.is_offline,
             may_run_long=command.runs_other_programs,
         )
@@ -224,7 +224,8 @@ def open_node_session(
             wait_notices.stop(wait=True)
             environ = stack.enter_context(proxy)
             wait_notices.start()
-            # The plan has no password, and `dpip setup` has taken it out of pip's settings.
+            # The plan's URL has no password, and `dpip setup` has taken the password out of pip's
+            # settings. So the setting `index_url` comes first.
             upstream_url = settings.index_url or node.plan["urls"][0]
             _add_tool_variables(environ, command, access.url, upstream_url)
             environ |= stack.enter_context(_git_variables(command, settings, node, report))
@@ -253,9 +254,10 @@ def _ask_node(
         wait_notices.stop(wait=True)
     if warning := outdated_warning(link.node):
         sys.stderr.write(f"dpip: warning: {warning}\n")
-    is_node, served = own_urls(settings).is_node, set(map(index_root, plan["urls"]))
+    is_node = own_urls(settings).is_node
+    served = {index_root(url) for url in plan["urls"]}
     extra = [index for index in indexes if not (index.url in served or is_node(index.url))]
-    is_named = control.has_fixed_port(settings.home) or any(is_node(x.url) for x in indexes)
+    is_named = control.has_fixed_port(settings.home) or any(is_node(index.url) for index in indexes)
     has_recordings, repositories = _ask_what_was_prefetched(command.project, link)
     return _NodeFacts(link, plan, extra, is_named, has_recordings, repositories)
 
@@ -298,6 +300,7 @@ def _link_to_node(
 def _choose_routing(
     command: ToolCommand, settings: Settings, node: _NodeFacts, *, is_recording: bool
 ) -> _RoutingChoices:
+    """Decide which of a command's indexes and files the tool reaches through the node."""
     plan = node.plan
     # The tool's own certificates are a reason to let it connect directly. But not in offline mode:
     # the node then asks no index, and a tool must not do so either.
@@ -406,7 +409,8 @@ def _hosts_of_files(
     usable = [
         url for url in files.origins if not (tool_has_certificates and url.startswith("https:"))
     ]
-    return [url for url in usable if origin_of(url) not in map(origin_of, direct_indexes)]
+    direct_origins = {origin_of(url) for url in direct_indexes}
+    return [url for url in usable if origin_of(url) not in direct_origins]
 
 
 # Starting the proxy
@@ -433,7 +437,7 @@ def _node_access(command: ToolCommand, node: _NodeFacts, settings: Settings) -> 
         sources_digest=plan["sources_digest"],
         writes_pylock=_writes_pylock(command),
         host_names=settings.allowed_hosts,
-        public_index=_public_index_among(plan["urls"]) if node.is_named or is_offline else "",
+        public_index=_public_index_among(plan["urls"]) if node.is_named or is_offline else None,
     )
 
 
@@ -444,8 +448,9 @@ def _writes_pylock(command: ToolCommand) -> bool:
     return any(call.subcommand == "lock" for call in command.calls_of(PIP))
 
 
-def _public_index_among(urls: Sequence[str]) -> str:
-    return next((index_root(url) or "" for url in urls if is_public_index(url)), "")
+def _public_index_among(urls: Sequence[str]) -> str | None:
+    """Return the URL of PyPI's pages, if it is one of `urls`."""
+    return next((index_root(url) for url in urls if is_public_index(url)), None)
 
 
 def _make_routing(
@@ -513,19 +518,17 @@ def _add_tool_variables(
     # `dpip setup` writes the node's URL into pip.conf, and that URL must stay out of lock files.
     # There are no replacements unless pip.conf has that URL. Variables that are set already, by the
     # user or for the proxy, take precedence.
-    replacing = partial(
+    find_replacements = partial(
         variables_replacing_pip_config, node_url, upstream_url, user_environ, command.argv[0]
     )
     if _copies_pip_settings(command):
-        for name, value in replacing().items():
+        for name, value in find_replacements().items():
             environ.setdefault(name, value)
-    elif _may_run_pip_lock(command):
-        replacements = replacing()
+    elif _may_run_pip_lock(command) and find_replacements():
         # `pip lock` records the file URLs that its index lists. Point it at upstream, so that it
         # records upstream's URLs. The proxy still serves the files from the node.
         # https://github.com/pypa/pip/blob/main/src/pip/_internal/utils/pylock.py
-        if replacements:
-            environ.setdefault("PIP_INDEX_URL", upstream_url)
+        environ.setdefault("PIP_INDEX_URL", upstream_url)
     if _turns_pip_cache_off(command):
         # With its cache off, pip expects fresh pages, but sends no Cache-Control header for that.
         # Make it send one, or the node would answer from its own cache.
@@ -564,7 +567,8 @@ def _turns_pip_cache_off(command: ToolCommand) -> bool:
     # The value does not matter: pip turns its cache off even for `no-cache-dir = no`.
     if settings_on(["no-cache-dir"], command.environ).get("no-cache-dir"):
         return True
-    return any(x.name == "no-cache-dir" for x in possible_options(command.argv, PIP.programs))
+    options = possible_options(command.argv, PIP.programs)
+    return any(option.name == "no-cache-dir" for option in options)
 
 
 # After the command
@@ -582,7 +586,8 @@ def _store_files_from_pip_cache(
 ) -> None:
     """Let the node store the files from pip's own cache (`node/for_commands/pip_cache.py`)."""
     # If pip has read a project's page but downloaded no file, it may have had the file cached.
-    projects = report.projects_read_by_pip.difference(map(project_from_filename, report.archives))
+    downloaded = map(project_from_filename, report.archives)
+    projects = report.projects_read_by_pip.difference(downloaded)
     # pip reads its own page after each command, to look for a new version of itself.
     if not projects - {"pip"}:
         return

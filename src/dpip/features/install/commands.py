@@ -4,9 +4,9 @@ On the *fast path* (`fast_path.py`), dpip resolves, downloads and installs by it
 only if it is certain to get pip's result. Each check raises FallbackToPip otherwise, and pip then
 runs the command (`with_pip.py`).
 
-`client/run/tool_run.py` calls `run` at the point where it would start pip. The command's node
-is ready by then, so its rules and warnings apply in both cases. There is none if it would be
-deleted after the command, and has no settings (`client/run/temporary_home.py`).
+`client/run/tool_run.py` calls `run` at the point where it would start pip. The node is ready by
+then, so its rules and warnings apply in both cases. No node is started if it has no settings and
+its data directory would be deleted after the command (`client/run/temporary_home.py`).
 
 The cheap checks come first, so that a command that needs pip is hardly delayed.
 """
@@ -45,7 +45,7 @@ USE_PIP = "DPIP_USE_PIP"
 
 
 def get_ready(argv: Sequence[str], environ: Mapping[str, str]) -> None:
-    """Do the first steps of `run`, which need no node, while one starts."""
+    """Do the first steps of `run`, which need no node, while the node starts."""
     command = PipCommand(argv, NodeSession(environ))
     with suppress(FallbackToPip, OSError):
         PythonProbe(command, parse_arguments(command.arguments)).keep_for_later()
@@ -55,10 +55,11 @@ def get_ready(argv: Sequence[str], environ: Mapping[str, str]) -> None:
 def run(argv: Sequence[str], session: NodeSession, *, use_pip: bool = False) -> int:
     """Do the job of `PYTHON -m pip install …` or `download …`, and return its exit code.
 
-    Raises the errors that `fast_path.py` does not leave to pip, and NodeNeeded. The environment is
-    then as it was.
+    Raises NodeNeeded, and the errors that `fast_path.py` does not leave to pip. The user's Python
+    environment is then unchanged.
     """
-    use_pip = use_pip or session.environ.get(USE_PIP, "0").lower() not in {"", *OFF}
+    is_variable_on = session.environ.get(USE_PIP, "0").lower() not in {"", *OFF}
+    use_pip = use_pip or is_variable_on
     try:
         with stopping_on_signals(), closing(KeptBuilds()) as builds:
             return _run_fast_path_or_pip(PipCommand(argv, session), builds, use_pip=use_pip)
@@ -102,6 +103,7 @@ def _run_fast_path_or_pip(command: PipCommand, builds: KeptBuilds, *, use_pip: b
 
 
 def _check_arguments(command: PipCommand, arguments: PipOptions, *, use_pip: bool) -> None:
+    """Raise FallbackToPip for the reasons that are known before the user's Python is examined."""
     if use_pip:
         raise FallbackToPip(f"--use-pip or {USE_PIP} says so")
     if command.session.connections is None:

@@ -102,7 +102,7 @@ class TeamService(Service, Explainer):
         ]
 
     def _require_membership(self) -> None:
-        """Raise if the node has a team's rules, and will get no newer ones."""
+        """Raise an error if the node has a team's rules, but will get no newer ones."""
         if self.as_member is None:
             if self._guard.policy.team_serial:
                 raise InvitationMissing(SETTING_LOST)
@@ -129,8 +129,8 @@ class TeamService(Service, Explainer):
     async def reload(self) -> None:
         """Apply the team's rules after another process has changed the node's stored state.
 
-        Several machines can share one home. Only one of them, the primary,
-        opens its databases; a secondary takes the team's rules over from the primary.
+        Several machines can share one home. Only one of them, the *primary*, opens the home's
+        databases. The others, the *secondaries*, take the team's rules over from the primary.
         """
         settings = self._core.settings
         # A reload is needed only on a secondary, or if the node may have left its team: the setting

@@ -101,7 +101,10 @@ class Relay:
     """Tells a command what its proxy has to know before the tool starts."""
 
     async def answer(self, http: Request, location: str) -> Response:
-        """Answer a request for a location. Raises NotForPackages to leave it to the host."""
+        """Answer a request for `/upstream/<location>`, from a proxy or from any other client.
+
+        Raises NotForPackages to make the proxy ask the host itself.
+        """
         # Only dpip's commands and their proxies send this header. It has a `RelayContext`, which
         # describes the tool and its command.
         context_header = header(http, RELAY.encode())
@@ -263,9 +266,8 @@ class Relay:
             # snapshot may answer instead.
             raise
         except (NotForPackages, UpstreamUnavailable, ProjectNotFound):
-            if (
-                response := await self.snapshots.page(request, address.name, self.own_index)
-            ) is None:
+            response = await self.snapshots.page(request, address.name, self.own_index)
+            if response is None:
                 raise
             return response
 
@@ -295,9 +297,8 @@ class Relay:
         if is_default_index or request.context.is_own_command or keeps_no_lock_file:
             # The node's own index answers from the right source. `host_links.py` refuses tools such
             # as `uv lock`, which would write down the wrong index for the name.
-            return await self.own_index.answer(
-                request.http, self.own_index.location_of_page(address.name)
-            )
+            location = self.own_index.location_of_page(address.name)
+            return await self.own_index.answer(request.http, location)
         # The tool has asked an extra index, and may record it in a lock file. A snapshot's page is
         # served only if that index could really host this private project. A public host cannot: a
         # stranger may own the name there.

@@ -109,16 +109,16 @@ def decide(query: FileQuery, state: FileState) -> FilePlan | Lookup:
 # Finding the hash, for a tool behind the proxy
 
 
-def _why_own_index(query: FileQuery) -> str:
-    """Return why the node's own index has to serve a link; "" if the link is really the host's."""
+def _why_own_index(query: FileQuery) -> str | None:
+    """Return why the node's own index has to serve a link; None if it is really the host's link."""
     if not query.project:
-        return ""
+        return None
     if query.is_synthetic_url:
         # The node has made this URL up for one of its pages, so the host has no such file.
         return "only a followed index has it"
     if query.is_private and query.is_requirement and not query.is_at_default_host:
         # The user wants this file, and not an upload of the same name. The command reports that.
-        return ""
+        return None
     if query.is_private and not query.indexes:
         # `indexes` are the extra indexes that the command uses on this host. Without any, the host
         # cannot be the source of the name.
@@ -126,11 +126,11 @@ def _why_own_index(query: FileQuery) -> str:
     if query.is_private and query.is_own_command:
         # For a private project, dpip's own commands get their links from the node's page. The link
         # is really this host's only if the project is routed to one of the command's indexes.
-        return "" if query.route in query.indexes else "its project is private"
+        return None if query.route in query.indexes else "its project is private"
     # The command's extra indexes may have their files on the same host as the replaced index.
     if query.is_replaced and not query.is_nearer_to_extra_index:
         return "the node's own index takes the place of its index"
-    return ""
+    return None
 
 
 def _plan_for_index_link(query: FileQuery, state: FileState) -> FilePlan | Lookup:
@@ -182,7 +182,7 @@ def _plan_by_callers_hash(query: FileQuery, state: FileState) -> FilePlan:
 
 
 def _plan_by_digest(query: FileQuery, state: FileState) -> FilePlan | Lookup | None:
-    """Decide by the digest in a URL of PyPI. None means that the page has to give the hash."""
+    """Plan by the digest in a URL of PyPI. None means that the page has to give the hash."""
     if not query.digest_key or query.has_read_page or query.rules_need_page:
         return None
     if query.is_private or not is_publicly_downloadable(query):
@@ -264,7 +264,7 @@ def _plan_for_listed_file(query: FileQuery, listing: Listing) -> FilePlan:
 
 
 def _plan_for_metadata(query: FileQuery, state: FileState, listing: Listing) -> FilePlan:
-    """Decide about the metadata file of a wheel (PEP 658). Each index has its own."""
+    """Plan for the metadata file of a wheel (PEP 658). Each index has its own such file."""
     file = listing.file
     # `file.sidecar` says that the index offers a metadata file. But the node may have promised one
     # that the index lacks, and then reads it from the wheel. There are two such cases:
@@ -312,11 +312,12 @@ def _plan_for_direct_url(query: FileQuery, state: FileState) -> FilePlan | Looku
         return Lookup.BLOCK
     if not _has_usable_hash(query, state):
         return _plan_by_last_download(query, state)
-    if state.is_new_url and not (state.is_host_down or query.is_offline or query.only_stored):
+    may_ask_host = not (state.is_host_down or query.is_offline or query.only_stored)
+    if state.is_new_url and may_ask_host:
         return _plan_for_new_url(query)
-    return (
-        _plan_for_index_link(query, state) if query.project else _plan_by_callers_hash(query, state)
-    )
+    if query.project:
+        return _plan_for_index_link(query, state)
+    return _plan_by_callers_hash(query, state)
 
 
 def _plan_for_new_url(query: FileQuery) -> FilePlan:
@@ -340,9 +341,8 @@ def _plan_by_last_download(query: FileQuery, state: FileState) -> FilePlan | Loo
         return _leave_to_tool(query, "it is not stored")
     if query.is_offline:
         return _missing_offline(query)
-    return _plan_with_fallbacks(
-        query, _download(query, _record_by_url(query, ""), HashSource.NOBODY, must_ask_host=True)
-    )
+    download = _download(query, _record_by_url(query, ""), HashSource.NOBODY, must_ask_host=True)
+    return _plan_with_fallbacks(query, download)
 
 
 # Finding the hash, for a caller without the proxy
@@ -381,9 +381,8 @@ def _plan_for_listed_host(query: FileQuery, state: FileState) -> FilePlan | Look
         return _plan_by_last_download(query, state)
     file = listing.file._replace(index_url=PUBLIC_URLS, url=query.url)
     must_ask_host = listing.trust is not ClaimDecision.USE or _must_download_again(query, state)
-    return _plan_with_fallbacks(
-        query, _download(query, file, HashSource.PAGE, must_ask_host=must_ask_host)
-    )
+    download = _download(query, file, HashSource.PAGE, must_ask_host=must_ask_host)
+    return _plan_with_fallbacks(query, download)
 
 
 def _plan_for_team_member(query: FileQuery, state: FileState) -> FilePlan | Lookup:
@@ -414,10 +413,11 @@ def _plan_for_team_member(query: FileQuery, state: FileState) -> FilePlan | Look
 
 def is_publicly_downloadable(query: FileQuery) -> bool:
     """Return whether anybody could download the same file as this request."""
-    return not _why_not_public(query)
+    return _why_not_public(query) is None
 
 
-def _why_not_public(query: FileQuery) -> str:
+def _why_not_public(query: FileQuery) -> str | None:
+    """Return why others might not get the same file as this request; None if anybody would."""
     if query.has_credentials:
         return "the request has credentials"
     if not query.verify_tls:
@@ -426,7 +426,7 @@ def _why_not_public(query: FileQuery) -> str:
     # signed URL on another host.
     if not query.is_public_url:
         return "its URL is not in the setting public_hosts"
-    return ""
+    return None
 
 
 def _must_download_again(query: FileQuery, state: FileState) -> bool:
@@ -439,7 +439,8 @@ def has_other_credentials(query: FileQuery, file: FileRecord) -> bool:
     if file.index_url != OWN_INDEX:
         return False
     # A page may sign its links only for those who have sent credentials.
-    has_signature = query.url.partition("?")[2] not in {"", file.url.partition("?")[2]}
+    url_query, stored_query = query.url.partition("?")[2], file.url.partition("?")[2]
+    has_signature = bool(url_query) and url_query != stored_query
     return has_signature or (query.has_credentials and not query.has_nodes_credentials)
 
 
@@ -477,7 +478,7 @@ def _download(
     With `must_ask_host`, a stored file with the same hash is not sent.
     """
     sources = [] if must_ask_host else [SourceKind.STORE]
-    if not _why_no_peers(query, file, must_ask_host=must_ask_host):
+    if _why_no_peers(query, file, must_ask_host=must_ask_host) is None:
         sources.append(SourceKind.PEERS)
     if not query.is_offline:
         sources.append(SourceKind.HOST)
@@ -501,8 +502,8 @@ def _download(
     )
 
 
-def _why_no_peers(query: FileQuery, file: FileRecord, *, must_ask_host: bool) -> str:
-    """Return why peers must not be asked for a file; "" if they may be."""
+def _why_no_peers(query: FileQuery, file: FileRecord, *, must_ask_host: bool) -> str | None:
+    """Return why peers must not be asked for a file; None if they may be."""
     if query.is_private:
         # Even a request for its hash would tell peers that this node uses the file.
         return "its project is private"
@@ -517,7 +518,7 @@ def _why_no_peers(query: FileQuery, file: FileRecord, *, must_ask_host: bool) ->
         return "its host has to confirm that"
     if not file.is_shareable:
         return _why_not_public(query) or "its index is not upstream"
-    return ""
+    return None
 
 
 def _plan_with_fallbacks(query: FileQuery, download: Download) -> FilePlan:
