@@ -55,8 +55,7 @@ class CacheExtensions:
     file_copies: FileCopies | None = None
     """A cache that is asked for the metadata and the ranges of upstream's files before upstream."""
     peers: Peers | None = None
-    """Reports whether the node has peers, or expects to find some soon.
-    """
+    """Reports whether the node has peers, or expects to find some soon."""
     metadata_peers: MetadataPeers | None = None
     """Peers that are asked for a wheel's metadata file (PEP 658) if its host does not send it."""
     remote_files: Sequence[RemoteFiles] = ()
