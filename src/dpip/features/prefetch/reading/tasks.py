@@ -32,6 +32,7 @@ from dpip.features.prefetch.reading.pythons import (
     minor,
     other_implementation,
     shown_path,
+    unsupported_request,
     whole_version,
     without_stand_ins,
 )
@@ -40,11 +41,11 @@ from dpip.features.prefetch.reading.search import find
 from dpip.features.prefetch.reading.unread import unread_files, unread_script
 from dpip.projects import conda
 from dpip.projects.indexes import (
+    check_logins,
     configured_indexes,
     credentials_in,
     credentials_in_variables,
     project_indexes,
-    unused_login,
 )
 from dpip.projects.lookup import tool_of
 from dpip.projects.reader import is_project
@@ -52,6 +53,7 @@ from dpip.projects.without_builds import working_directory
 from dpip.resolver.inputs import PROJECT_FILE
 from dpip.resolver.markers import environment
 from dpip.tools.uv import UV
+from dpip.tools.uv_workspace import workspace_root
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -228,6 +230,9 @@ def _about_python(project: LocalProject, target: Target, pythons: Pythons) -> Co
     if tool is UV and not chosen and (other := other_implementation(project.folder)):
         reason = f".python-version names {other}, but the files are chosen for CPython"
         return Concern(ConcernKind.OTHER_TOOL, reason)
+    if tool is UV and not chosen and (request := unsupported_request(project.folder)):
+        reason = f"dpip cannot tell which Python uv takes for {request} in .python-version"
+        return uncertain(reason, "name it with --python")
     if pythons.is_installed(target.python, project.path, tool):
         return None
     python = without_stand_ins(target.python, target)
@@ -261,9 +266,17 @@ def _without_covered_projects(
             is_covered = is_locked or _depends_on(task, other)
             if is_covered and other.project not in left_out:
                 left_out.setdefault(task.project, other.project)
-    for project, whole in left_out.items():
-        line = f"note: {project} counts only as {whole} installs it, with the other packages there"
-        sys.stderr.write(f"{printable(line)}\n")
+    for whole in dict.fromkeys(left_out.values()):
+        # That is what everybody expects of the members of a workspace.
+        parts = [
+            str(project)
+            for project, covering in left_out.items()
+            if covering == whole
+            and workspace_root(project.folder.resolve()) != whole.folder.resolve()
+        ]
+        if parts:
+            line = f"note: {short_list(parts)} counts only as {whole} installs it"
+            sys.stderr.write(f"{printable(line)}, with the other packages there\n")
     return [task for task in tasks if task.project not in left_out]
 
 
@@ -294,8 +307,7 @@ def _depends_on(task: InstallTask, other: InstallTask) -> bool:
 def _credentials_in_variables(places: Sequence[Path]) -> Mapping[str, Login]:
     # Variables know an index by its name only. Any project below could claim it for its own host.
     folder = places[0].resolve() if len(places) == 1 else Path.cwd()
-    for note in filter(None, (unused_login(x, os.environ) for x in project_indexes(folder))):
-        sys.stderr.write(f"note: {printable(note)}\n")
+    check_logins(project_indexes(folder), os.environ)
     return credentials_in_variables(folder, os.environ)
 
 
