@@ -49,11 +49,11 @@ from dpip.projects.indexes import (
 )
 from dpip.projects.lookup import tool_of
 from dpip.projects.reader import is_project
+from dpip.projects.uv import root_folder
 from dpip.projects.without_builds import working_directory
 from dpip.resolver.inputs import PROJECT_FILE
 from dpip.resolver.markers import environment
 from dpip.tools.uv import UV
-from dpip.tools.uv_workspace import workspace_root
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping, Sequence
@@ -271,8 +271,7 @@ def _without_covered_projects(
         parts = [
             str(project)
             for project, covering in left_out.items()
-            if covering == whole
-            and workspace_root(project.folder.resolve()) != whole.folder.resolve()
+            if covering == whole and root_folder(project.folder.resolve()) != whole.folder.resolve()
         ]
         if parts:
             line = f"note: {short_list(parts)} counts only as {whole} installs it"
