@@ -251,3 +251,25 @@ def test_authenticate_never_sends_no_login(machine, company, uv, write_project, 
     machine.dpip(command, "pyproject.toml")
     assert company.requests
     assert not any("authorization" in seen.headers for seen in company.requests)
+
+
+@pytest.mark.parametrize("command", ["resolve pyproject.toml", "prefetch"])
+@pytest.mark.parametrize("status", [404, 410, 302])
+def test_dpips_own_commands_do_not_go_on_to_a_stranger(
+    machine, index, company, uv, write_project, *, command, status
+):
+    write_project("acme-tool")
+    index.add("acme-tool", wheel("acme-tool", "9.0"))
+    if status == 404:
+        company.add("acme-tool", wheel("acme-tool", "1.0"))
+        machine.call(uv, "auth", "login", company.url, "-u", "me", "--password", "old")
+        machine.dpip("prefetch")
+    if command != "prefetch":
+        # With a default index of the project's own, the resolver would do without the node.
+        project = machine.project / "pyproject.toml"
+        project.write_text(project.read_text().rpartition("[[tool.uv.index]]")[0])
+    company.answer_all(Reply(status))
+    done = machine.dpip(*command.split(), code=None)
+    assert done.returncode
+    assert "9.0" not in done.stdout
+    assert not index.count("/packages/")

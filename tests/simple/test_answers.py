@@ -47,7 +47,7 @@ OTHERS = [
 def test_only_the_page_of_the_project_counts(body):
     response = IndexResponse("desk-lamp", "https://index.example/desk-lamp/", 200, body.encode())
     expected = IndexAnswer.PAGE if body in PAGES else IndexAnswer.UNUSABLE
-    assert judge(response, Stored.OPEN_PAGE) is expected
+    assert judge(response, Stored.NO_PAGE) is expected
 
 
 @pytest.mark.parametrize(
@@ -87,3 +87,26 @@ def test_a_page_of_unknown_login_is_deleted_only_by_an_anonymous_404(has_credent
 )
 def test_a_refusal_holds_in_an_outage_only_on_a_way_that_was_gone_before(past, holds):
     assert holds_in_outage(past) == holds
+
+
+@pytest.mark.parametrize(
+    ("body", "is_page"),
+    [
+        ("<html><title>Links for lamp</title><body></body></html>", True),
+        ('<meta name="pypi:project-status" content="quarantined"><body></body>', True),
+        ('{"name": "lamp", "files": []}', True),
+        ('{"name": "lamp", "error": "db down"}', False),
+        ("<html><title>lamp</title><body>Down for maintenance</body></html>", False),
+        ("<html><body></body></html>", False),
+        ("<html><head><title>Links for lamp</title></head><body>", False),
+        ('<a href="lamp-1.0.zip">lamp-1.0.zip</a><a href="lamp-2.0.z', False),
+    ],
+)
+def test_only_a_clear_page_withdraws_stored_files(body, is_page):
+    response = IndexResponse("lamp", "https://index.example/lamp/", 200, body.encode())
+    assert (judge(response, Stored.OPEN_PAGE) is IndexAnswer.PAGE) == is_page
+
+
+def test_a_redirect_without_a_target_is_an_outage():
+    response = IndexResponse("lamp", "https://index.example/lamp/", 302, has_location=False)
+    assert judge(response, Stored.NO_PAGE) is IndexAnswer.UNUSABLE

@@ -6,7 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from dpip.base.http.urls import origin_of
-from dpip.simple.answers import Stored
+from dpip.simple.answers import MAX_WITHOUT_FILES, Stored
 
 if TYPE_CHECKING:
     from dpip.simple.page import PageResponse
@@ -20,6 +20,8 @@ def stored_page(catalog: Catalog, index_url: str, name: str, *, is_pypi: bool) -
         return Stored.NO_PAGE
     if content.head is None and not record.origin:
         # Only a followed index or a peer has supplied it.
+        return Stored.NO_PAGE
+    if content.size <= MAX_WITHOUT_FILES and not content.project.files:
         return Stored.NO_PAGE
     if is_pypi:
         # It ignores credentials, such as the `default` entry of a netrc file.

@@ -154,6 +154,13 @@ def check_logins(indexes: Iterable[NamedIndex], environ: Mapping[str, str]) -> N
             raise UsageError(reason)
 
 
+def login_in_variables(index: NamedIndex, environ: Mapping[str, str]) -> str | None:
+    """Return the URL of an index whose only login is one that its tool takes from variables."""
+    url = without_credentials(index.url)
+    has_login = split_credentials(index.expanded(environ).url) != split_credentials(index.url)
+    return url if has_login and index_root(url) and not Credentials().find(url) else None
+
+
 def note_index(index: NamedIndex, inputs: ProjectInputs, environ: Mapping[str, str]) -> NamedIndex:
     """Return an index with its variables expanded. Add its login and written URL to `inputs`."""
     real = index.expanded(environ)

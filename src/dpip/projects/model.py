@@ -71,7 +71,7 @@ class NamedIndex(NamedTuple):
     authenticate: str = "auto"
     """Whether requests have credentials "always" or "never", by uv's setting of that name."""
     has_variables: bool = False
-    """Whether the tool replaces `${NAME}` in the URL and the login."""
+    """Whether the tool replaces `${NAME}` in the URL."""
     file_origin: str | None = None
     """The origin of the index's files, such as "https://files.example", if it is known."""
     setting: UvSetting = UvSetting("", None)
@@ -86,11 +86,7 @@ class NamedIndex(NamedTuple):
         """Return the index with its variables expanded. A stranger's file may name any secret."""
         if not self.has_variables:
             return self
-        login = None
-        if self.login is not None:
-            user, password = self.login
-            login = expand_variables(user, environ), expand_variables(password, environ)
-        return self._replace(url=expand_variables(self.url, environ), login=login)
+        return self._replace(url=expand_variables(self.url, environ))
 
 
 class Indexes(NamedTuple):

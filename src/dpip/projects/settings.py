@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from dpip.base.errors import UsageError
-from dpip.base.http.urls import index_root
+from dpip.base.http.urls import index_root, is_http_url
 from dpip.projects.files import ProjectFiles
 from dpip.projects.indexes import note_index
 from dpip.projects.inputs import IgnoredSetting, ProjectInputs, Severity
@@ -439,6 +439,8 @@ def _read_uv_row(
         document.get(bool, *keys, key)
     if not index.url:
         raise document.error(keys, f"{dotted(keys)} has no url")
+    if index.authenticate not in {"auto", "always", "never"}:
+        raise document.error(keys, "authenticate must be one of auto, always, never")
     note_index(index, file.inputs, environ)
     if index.is_explicit:
         if index.is_default and has_uv_settings:
@@ -446,5 +448,5 @@ def _read_uv_row(
     elif not has_uv_settings:
         effect = "is used only for the sources that name it: uv's settings are in another file"
         file.report(keys, effect, "note")
-    elif not (index.is_flat or index.url.startswith(("http://", "https://", "${"))):
+    elif not (index.is_flat or is_http_url(index.url) or "${" in index.url):
         raise document.error(keys, f"dpip cannot read the index {index.name!r}")

@@ -31,6 +31,10 @@ _BLANK_HTML = re.compile(
     re.IGNORECASE,
 )
 _SIMPLE_API_TAG = re.compile(rb"""<meta\s+name=["']pypi:""", re.IGNORECASE)
+_END_OF_HTML = re.compile(rb"</(?:body|html)>", re.IGNORECASE)
+_LIST_OF = r"(?:links|files|index|listing|packages)\s+(?:for|of)"
+MAX_WITHOUT_FILES = 2048
+"""Bytes. A larger stored page is taken to have files, so that it need not be decoded."""
 _MAX_BLANK = 4096
 """Bytes. A longer page is not searched for being blank."""
 
@@ -48,6 +52,7 @@ class Stored(enum.Enum):
     """What the client has from that index about the project."""
 
     NO_PAGE = enum.auto()
+    """No page, or one without files."""
     OPEN_PAGE = enum.auto()
     """A page that was read without credentials."""
     PROTECTED_PAGE = enum.auto()
@@ -70,6 +75,8 @@ class IndexResponse(msgspec.Struct, frozen=True):
     """Whether the request had the validators of a stored page."""
     is_public_host: bool = False
     """Whether the host is known to have no logins."""
+    has_location: bool = True
+    """Whether a redirect says where to go."""
 
 
 def judge(response: IndexResponse, stored: Stored) -> IndexAnswer:
@@ -78,18 +85,15 @@ def judge(response: IndexResponse, stored: Stored) -> IndexAnswer:
     if status == 304:
         return IndexAnswer.PAGE if response.is_conditional else IndexAnswer.UNUSABLE
     if status == 200:
-        return (
-            IndexAnswer.PAGE
-            if _is_project_page(response.body, response.name)
-            else IndexAnswer.UNUSABLE
-        )
+        is_page = _is_project_page(response.body, response.name, stored)
+        return IndexAnswer.PAGE if is_page else IndexAnswer.UNUSABLE
     if status in NOT_FOUND or _is_object_stores_not_found(response):
         # The login may have expired, and nothing tells that from a deletion.
         needs_login = stored is Stored.PROTECTED_PAGE or (
             stored is Stored.OTHER_PAGE and response.has_credentials
         )
         return IndexAnswer.REFUSAL if needs_login else IndexAnswer.NO_PROJECT
-    if status in REDIRECTS:
+    if status in REDIRECTS and response.has_location:
         # pypiserver and GitLab send the names that they lack to PyPI. For a project that the index
         # has had, the target may as well be a form to sign in.
         return IndexAnswer.NO_PROJECT if stored is Stored.NO_PAGE else IndexAnswer.REFUSAL
@@ -140,22 +144,33 @@ class _JsonOutline(msgspec.Struct):
 _decode_outline = msgspec.json.Decoder(_JsonOutline).decode
 
 
-def _is_project_page(body: bytes, name: str) -> bool:
+def _is_project_page(body: bytes, name: str, stored: Stored) -> bool:
     """Return whether a body is a project's page, and not a notice or another project's page."""
     try:
         outline = _decode_outline(body)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-        if body[:100].lstrip().startswith(b"{"):
-            return False  # It is cut off.
-        return _lists_file(body, name) or _is_page_without_files(body, name)
-    if outline.name is None:
-        return bool(outline.files)
-    return normalize(outline.name) == name or _lists_file(body, name)
+        is_cut_off = body[:100].lstrip().startswith(b"{") or body.rfind(b"<") > body.rfind(b">")
+        if is_cut_off:
+            return False
+        if _lists_file(body, name):
+            return True
+        # A page that withdraws all stored files has to say so beyond doubt.
+        is_clear = stored is Stored.NO_PAGE or _is_whole_list(body)
+        return is_clear and _is_page_without_files(body, name)
+    if not outline.files:
+        return False
+    return outline.name is None or normalize(outline.name) == name or _lists_file(body, name)
 
 
 def _lists_file(body: bytes, name: str) -> bool:
     filename = rf"(?<![\w.-]){_spellings(name)}[-_][^\s\"'<>/]{{1,200}}?{ARCHIVE_PATTERN}"
     return re.search(filename.encode(), body, re.IGNORECASE) is not None
+
+
+def _is_whole_list(html: bytes) -> bool:
+    """Return whether HTML calls itself a list of files, and has its end."""
+    is_list = _SIMPLE_API_TAG.search(html) or re.search(_LIST_OF.encode(), html, re.IGNORECASE)
+    return bool(is_list and _END_OF_HTML.search(html))
 
 
 def _is_page_without_files(html: bytes, name: str) -> bool:
@@ -164,8 +179,7 @@ def _is_page_without_files(html: bytes, name: str) -> bool:
         is_empty_list = _SIMPLE_API_TAG.search(html) and b"href" not in html.lower()
         if is_empty_list or _BLANK_HTML.fullmatch(html):
             return True
-    words = r"(?:links|files|index|listing|packages)\s+(?:for|of)"
-    before_name = rf"(?:[^<]{{0,200}}\b{words}\b[^<]{{0,200}}?[\s/])?"
+    before_name = rf"(?:[^<]{{0,200}}\b{_LIST_OF}\b[^<]{{0,200}}?[\s/])?"
     heading = rf"<(?:title|h1)[^<>]{{0,200}}>\s*{before_name}{_spellings(name)}/?\s*<"
     return re.search(heading.encode(), html, re.IGNORECASE) is not None
 

@@ -512,6 +512,7 @@ def judge_response(
         has_credentials=response.has_credentials,
         is_conditional=is_conditional,
         is_public_host=is_public_host,
+        has_location="location" in response.headers,
     )
     return judge(facts, stored)
 

@@ -183,6 +183,18 @@ def test_the_exceptions_from_a_proxy_matter_only_with_one(resolve):
     assert "no-proxy is ignored" in resolve("r.in --proxy http://127.0.0.1:9", code=2).err
 
 
+@pytest.mark.parametrize(
+    ("row", "reason"),
+    [
+        ('url = "https://a.example/"\nauthenticate = "Always"', "authenticate must be one of"),
+        ('url = "https://a.example:x/"', "cannot read the index"),
+    ],
+)
+def test_a_mistyped_index_stops(resolve, row, reason):
+    write("pyproject.toml", f"{PROJECT}[[tool.uv.index]]\n{row}")
+    assert reason in resolve("pyproject.toml", code=2).err
+
+
 def test_a_variable_wins_over_each_project(resolve, monkeypatch):
     write("a/pyproject.toml", PROJECT)
     write("b/pyproject.toml", f"{PROJECT.replace('app', 'other')}[tool.uv]\n{LOWEST}")

@@ -22,6 +22,7 @@ from dpip import settings
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.urls import index_root, is_on_web
 from dpip.base.pip.indexes import is_public_index
+from dpip.base.times import moment
 from dpip.base.units import counted, format_size
 from dpip.cache.upstream_index import upstream_of
 from dpip.cli import setting_conflicts
@@ -368,7 +369,8 @@ def _status(config: Settings, *, as_json: bool) -> int:
 
 
 def _failing_line(project: FollowedProject) -> str:
-    return f"failing: {project.name}: {project.problem} ({project.failures} times)"
+    line = f"failing: {project.name}: {project.problem} ({project.failures} times)"
+    return f"{line}; a sync tries again from {moment(project.due_at or 0)}"
 
 
 def _add_head(config: Settings, answer: dict[str, Any], lines: list[str]) -> None:

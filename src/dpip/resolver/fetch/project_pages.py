@@ -43,7 +43,15 @@ from dpip.resolver.fetch.cache import CachedPage
 from dpip.resolver.fetch.find_links import FindLinks
 from dpip.resolver.fetch.page_parser import absolute_url
 from dpip.resolver.search.facts import NOT_ON_INDEX, ProjectPage, UnavailableFact, split_page_key
-from dpip.simple.answers import LOGIN_HINT, NOT_A_PAGE, IndexAnswer, IndexResponse, Stored, judge
+from dpip.simple.answers import (
+    LOGIN_HINT,
+    MAX_WITHOUT_FILES,
+    NOT_A_PAGE,
+    IndexAnswer,
+    IndexResponse,
+    Stored,
+    judge,
+)
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
@@ -73,7 +81,7 @@ _NEVER_ASKED = UnavailableFact("offline", "it is not in the cache, and dpip is o
 """In place of an answer that would take a request. The index may have the project."""
 _WITHOUT_FILES = UnavailableFact("offline", "no file of it is stored, and dpip is offline")
 """The index has the project, but the node can offer nothing of it."""
-_IF_DELETED = "if the project was deleted there, add --no-cache"
+_IF_DELETED = "if the project has moved, give it one source with `dpip rules route set`"
 MAX_CONFIRMED_AT_ONCE = 50
 PRIVATE = "it is private, or routed to another index"
 
@@ -106,8 +114,6 @@ class ProjectPages:
         self._headers = {**_HEADERS, "Cache-Control": "max-age=0"} if config.refresh else _HEADERS
         self._kept: dict[str, ProjectPage | UnavailableFact] = {}
         """Each build has a resolve of its own, which must not request these again."""
-        self._behind_login: dict[str, str] = {}
-        """By name, the URL of a page that the relay has read with a login, and that is gone."""
         self._seen: dict[str, ProjectPage | UnavailableFact] = {}
         """All that was returned, also from the cache."""
         self._hidden: dict[str, tuple[str, list[str]]] = {}
@@ -258,8 +264,6 @@ class ProjectPages:
             return UnavailableFact("refused", PRIVATE)
         if self._config.offline:
             return _NEVER_ASKED  # It may have been published since.
-        if url := self._behind_login.get(name):
-            return UnavailableFact("refused", f"{url} no longer shows it ({LOGIN_HINT})")
         if source:
             return NOT_ON_INDEX
         return UnavailableFact("not-found", f"no index has a project {name}")
@@ -311,13 +315,14 @@ class ProjectPages:
             until = self._now + min(self._lifetime(response), MAX_LIFETIME)
             if response.status == 404 and (lacking := response.headers.get(NOT_STORED)):
                 return _WITHOUT_FILES if lacking == "files" else _NEVER_ASKED
-            if HIDDEN_PROJECT in response.headers:
-                self._behind_login[name] = bare
             received = response.receive(page_parser.MAX_PAGE) if response.status == 200 else b""
         with _PARSING:
             body = response.decode(received, page_parser.MAX_PAGE) if received else b""
             stored, status = _stored(cached, index), response.status
-            if stored is Stored.PROTECTED_PAGE and _is_sent_on(bare, response):
+            if HIDDEN_PROJECT in response.headers:
+                stored = Stored.PROTECTED_PAGE
+            is_sent_on = stored is Stored.PROTECTED_PAGE and _is_sent_on(bare, response)
+            if is_sent_on:
                 status = 302
             facts = IndexResponse(
                 name,
@@ -326,6 +331,8 @@ class ProjectPages:
                 body,
                 has_credentials=response.has_credentials,
                 is_conditional=cached is not None,
+                # The transport has followed each redirect that has a target.
+                has_location=is_sent_on,
             )
             answer = judge(facts, stored)
             if answer is IndexAnswer.PAGE and response.status == 200:
@@ -336,6 +343,11 @@ class ProjectPages:
             if response.status == 200:
                 raise BadAnswer(f"{bare} {NOT_A_PAGE}")
             raise HttpFailure(bare, response.status)
+        if status == 410:
+            # pip would go on to its next index, but uv stops.
+            return UnavailableFact(
+                "refused", f"{bare} responded with status 410", is_forbidden=True
+            )
         if answer is IndexAnswer.NO_PROJECT:
             fresh = CachedPage(None, None, until, digest=NOT_FOUND, record=NOT_FOUND)
         elif response.status == 304 and cached is not None:
@@ -400,6 +412,8 @@ def _digest_of_place(response: Response) -> bytes:
 
 def _stored(cached: CachedPage | None, index: str) -> Stored:
     if cached is None or cached.record == NOT_FOUND:
+        return Stored.NO_PAGE
+    if len(cached.record) <= MAX_WITHOUT_FILES and not page_parser.decode(cached.record).files:
         return Stored.NO_PAGE
     # PyPI ignores credentials, such as the `default` entry of a netrc file.
     is_protected = cached.digest.endswith(_WITH_CREDENTIALS) and not is_public_index(index)

@@ -49,6 +49,8 @@ ENVIRONMENT = "pyvenv.cfg"
 """The file that marks a virtual environment."""
 _VERSION = r"(\d\.\d{1,2}(?:\.\d{1,2})?)\b"
 _IN_VERSION_FILE = rf"(?m)^(?:c?python[-@]?)?{_VERSION}"
+_PLAIN_REQUEST = r"(?:c?python[-@]?)?3(?:\.\d+){0,2}|cpython-3\.\d+\.\d+(?:-\w+){3}"
+_NAME = r"(?!c?python)(?:[A-Za-z][\w.-]*)?"
 _VERSION_FILE = ".python-version"
 _CURRENT = ".99"
 """Stands in for the third number of a current release, which dpip cannot know."""
@@ -351,11 +353,15 @@ def _search(path: Path, pattern: str) -> str:
 
 def in_version_file(folder: Path, pattern: str = _IN_VERSION_FILE) -> str:
     """Return the version in the nearest .python-version of a repository."""
+    places = _folders_up_to_repository(folder)
+    versions = (_search(place / _VERSION_FILE, pattern) for place in places)
+    return next(filter(None, versions), "")
+
+
+def _folders_up_to_repository(folder: Path) -> list[Path]:
     folder = folder.resolve()
     top = repository_of(folder, folder)
-    places = (each for each in (folder, *folder.parents) if each.is_relative_to(top))
-    versions = (_search(each / _VERSION_FILE, pattern) for each in places)
-    return next(filter(None, versions), "")
+    return [place for place in (folder, *folder.parents) if place.is_relative_to(top)]
 
 
 def other_implementation(folder: Path) -> str:
@@ -364,6 +370,23 @@ def other_implementation(folder: Path) -> str:
 
 
 def unsupported_request(folder: Path) -> str | None:
-    """Return the request in a project's .python-version if it is a range or a special build."""
-    request = r"(?:c?python[-@]?)?(?:[<>=~!].*|3\d+|3[\d.]+(?:[td]|\S*\+\w+)\S*)"
-    return in_version_file(folder, rf"\A(?:#.*\n|\s)*({request})").strip() or None
+    """Return the request in a project's .python-version, unless dpip reads it as uv does.
+
+    uv takes plain versions as they are, and passes over the names of pyenv's environments.
+    """
+    for place in _folders_up_to_repository(folder):
+        path = place / _VERSION_FILE
+        # The file may have come with a clone, and be a link to a secret or to a device.
+        if not (ProjectFiles(confines_includes=True).may_read(path) and os.path.isfile(path)):  # noqa: PTH113
+            continue
+        try:
+            with path.open("rb") as file:
+                # A byte order mark is kept, because it makes uv pass over the line.
+                text = file.read(4096).decode("latin-1")
+        except OSError:
+            continue
+        lines = (line.strip() for line in text.splitlines())
+        request = next((line for line in lines if line and not line.startswith("#")), "")
+        is_understood = re.fullmatch(_PLAIN_REQUEST, request) or re.fullmatch(_NAME, request)
+        return None if is_understood else ascii(request[:40])
+    return None

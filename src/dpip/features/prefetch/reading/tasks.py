@@ -45,6 +45,7 @@ from dpip.projects.indexes import (
     configured_indexes,
     credentials_in,
     credentials_in_variables,
+    login_in_variables,
     project_indexes,
 )
 from dpip.projects.lookup import tool_of
@@ -306,7 +307,13 @@ def _depends_on(task: InstallTask, other: InstallTask) -> bool:
 def _credentials_in_variables(places: Sequence[Path]) -> Mapping[str, Login]:
     # Variables know an index by its name only. Any project below could claim it for its own host.
     folder = places[0].resolve() if len(places) == 1 else Path.cwd()
-    check_logins(project_indexes(folder), os.environ)
+    indexes = project_indexes(folder)
+    check_logins(indexes, os.environ)
+    for url in filter(None, (login_in_variables(index, os.environ) for index in indexes)):
+        sys.stderr.write(
+            "note: prefetch puts no variable into a URL, because a clone could name any secret;"
+            f" if {printable(url)} needs a login, add it to ~/.netrc\n"
+        )
     return credentials_in_variables(folder, os.environ)
 
 
