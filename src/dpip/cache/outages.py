@@ -14,7 +14,8 @@ A slow host is not down. A tool that would wait for it without dpip also waits w
 long as the host accepts connections.
 
 A node with a snapshot may well be on a machine that has no network at all. There every host is
-*optional*: no request is sent, repeated or waited for unless the host accepts connections.
+*optional*: no request is sent, repeated or waited for unless the host accepts connections. The same
+holds while a member of a team lacks its server, because a firewall may drop all its other packets.
 """
 
 from __future__ import annotations
@@ -70,12 +71,14 @@ class HostHealth:
         """How often that task has found the host back."""
         self.is_optional = is_optional
         """Returns whether the node is meant to work without the host."""
+        self.may_be_firewalled: Callable[[], bool] = lambda: False
+        """Returns whether the node asks the host only because its team server has failed."""
         self._answered_at = self._failed_at = -inf
         self._down_since: float | None = None
         self._unresponsive_until = self._slow_until = -inf
         self._connecting: asyncio.Task[bool] | None = None
         self._looking: asyncio.Task[None] | None = None
-        self._looked_at = self._next_look = -inf
+        self._looked_at = self._next_look = self._reached_at = -inf
 
     @property
     def is_answering(self) -> bool:
@@ -189,14 +192,21 @@ class HostHealth:
             self.note_unresponsive()
 
     async def fail_if_absent(self) -> None:
-        """Raise NoResponse if the host is optional, and accepts no connections."""
-        if self.address is None or self.is_answering or not self.is_optional():
+        """Raise NoResponse if the host may well be out of reach, and accepts no connections."""
+        is_firewalled = self.may_be_firewalled()
+        # On a member, the last answer may have been the team server's.
+        is_in_doubt = is_firewalled or (self.is_optional() and not self.is_answering)
+        if self.address is None or not is_in_doubt:
+            return
+        if is_firewalled and time.monotonic() - self._reached_at < LOOK_INTERVAL:
             return
 
         now, brief = time.monotonic(), self._timeouts.second_look
 
         async def look() -> None:
             self.last_connect_failed = not await self.accepts_connections()
+            if not self.last_connect_failed:
+                self._reached_at = time.monotonic()
             # A name server that is unresponsive holds a thread for each look, far beyond its end.
             was_slow = time.monotonic() - now > brief
             self._next_look = now + LOOK_INTERVAL if was_slow else -inf
@@ -209,10 +219,10 @@ class HostHealth:
         left = max(self._looked_at + brief - now, 0)
         await asyncio.wait([self._looking], timeout=left if self.last_connect_failed else None)
         if self.last_connect_failed:
+            message = f"{origin_of(self.address[0]).host} cannot be reached"
+            hint = "without it, only snapshots and stored packages can be installed: see"
             raise NoResponse(
-                f"{origin_of(self.address[0]).host} cannot be reached",
-                hint="without it, only snapshots and stored packages can be installed: see"
-                " `dpip snapshot list`",
+                message, hint=None if is_firewalled else f"{hint} `dpip snapshot list`"
             )
 
     async def accepts_connections(self) -> bool:
@@ -220,6 +230,8 @@ class HostHealth:
         if self.address is None:
             return False
         if self._connecting is None or self._connecting.done():
-            connecting = accepts_connections(*self.address, self._timeouts.probe)
+            connecting = accepts_connections(
+                *self.address, self._timeouts.probe, asks_proxy=self.may_be_firewalled()
+            )
             self._connecting = asyncio.create_task(connecting)
         return await asyncio.shield(self._connecting)

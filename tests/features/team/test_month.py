@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 from collections.abc import Iterator
@@ -121,11 +122,16 @@ def test_a_month(company: Company) -> None:
     supply_a_closed_site(company, [bob, alice, carol])
 
 
-def test_each_tool_says_that_the_server_is_down_or_refuses_the_member(company: Company) -> None:
+@pytest.mark.parametrize("firewall", ["rejects", "drops"])
+def test_each_tool_says_that_the_server_is_down_or_refuses_the_member(
+    company: Company, firewall: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
     alice = company.member("alice")
     start_projects(company, alice)
-    # Bob's firewall rejects connections, and he has not installed anything yet.
-    bob = company.member("bob", f"http://127.0.0.1:{free_port()}")
+    # Bob has not installed anything yet.
+    proxy = company.firewall.url if firewall == "drops" else f"http://127.0.0.1:{free_port()}"
+    monkeypatch.setenv("DPIP_TIMEOUTS", f"{os.environ['DPIP_TIMEOUTS']},probe=1")
+    bob = company.member("bob", proxy)
     for folder in ("store", "blog"):
         shutil.copytree(
             alice.home / folder, bob.home / folder, ignore=shutil.ignore_patterns(".venv")
@@ -150,6 +156,8 @@ def test_each_tool_says_that_the_server_is_down_or_refuses_the_member(company: C
 
     company.server.run("dpip node stop")
     check("cannot be reached")
-    company.server.run("dpip node start; dpip team remove bob")
+    company.server.run("dpip node start")
+    bob.run("dpip doctor; tools/bin/pip download --no-deps flask")
+    company.server.run("dpip team remove bob")
     bob.run("dpip doctor", fails=True)
     check("refuses the invitation")

@@ -9,6 +9,7 @@ from tests.lib.nodes import dpip
 from tests.lib.wheels import wheel
 
 from dpip.base.pip.indexes import public_index_url
+from dpip.projects.upgrades import advice_to_upgrade
 
 pytestmark = pytest.mark.process
 LAMP = wheel("lamp", "1.0")
@@ -53,7 +54,7 @@ def test_it_finds_the_file_of_the_project_and_says_how_to_move_on(name, advice, 
     done = dpip("outdated")
     line, last = done.stdout.splitlines()
     assert (done.returncode, last) == (1, f"Checked 1 package in {name}")
-    assert line.startswith("lamp 1.0 is blocked: ")
+    assert line.startswith("lamp 1.0 is blocked by ")
     assert line.endswith(f"drill; {advice}")
     monkeypatch.chdir("src")
     assert dpip("outdated").stdout.endswith(f"Checked 1 package in {Path('..', name)}\n")
@@ -130,6 +131,20 @@ def test_a_line_that_cannot_be_read_is_no_good_news():
     done = dpip("outdated")
     assert (done.returncode, done.stdout) == (9, "Checked 1 package in requirements.txt\n")
     assert "missing.txt" in done.stderr
+
+
+@pytest.mark.parametrize(
+    ("requirement", "lock", "command"),
+    [
+        ("lamp>=1.0", "uv.lock", "uv add 'lamp!=1.0'"),
+        ("Lamp (>=1.0,<2.0)", "poetry.lock", "poetry add 'lamp!=1.0'"),
+        ("lamp>=0.9", "uv.lock", "uv sync --upgrade-package lamp"),
+        ("lamp>=1.0; os_name == 'nt'", "uv.lock", "uv sync --upgrade-package lamp"),
+    ],
+)
+def test_the_advice_loosens_a_bound_that_allows_nothing_older(requirement, lock, command):
+    write({"pyproject.toml": f'{PROJECT}dependencies = ["{requirement}"]\n', lock: ""})
+    assert advice_to_upgrade(Path(lock), "lamp", "1.0") == f"run `dpip run -- {command}`"
 
 
 def test_a_locked_repository_is_named_as_not_checked():

@@ -280,7 +280,12 @@ class AsyncTransport:
             "data": data,
             "allow_redirects": False,
             # No limit for the whole transfer: a large wheel may take an hour on a slow line.
-            "timeout": aiohttp.ClientTimeout(sock_connect=self.timeout, sock_read=self.timeout),
+            "timeout": aiohttp.ClientTimeout(
+                sock_connect=self.timeout,
+                sock_read=self.timeout,
+                # Neither limits the wait for a tunnel. This one also counts the wait for the pool.
+                connect=4 * self.timeout if proxy else None,
+            ),
             # A caller that names an encoding wants the bytes in that encoding.
             "auto_decompress": not raw and "Accept-Encoding" not in headers,
         }
@@ -348,18 +353,30 @@ def noting_asked_servers() -> Iterator[AskedServers]:
         _asked_servers.reset(token)
 
 
-async def accepts_connections(url: str, settings: ConnectionSettings, seconds: float) -> bool:
-    """Return whether a host, or the proxy for it, can be reached in time. Sends no request."""
+async def accepts_connections(
+    url: str, settings: ConnectionSettings, seconds: float, *, asks_proxy: bool = False
+) -> bool:
+    """Return whether a host, or the proxy for it, can be reached in time. The host gets no request.
+
+    With `asks_proxy`, a proxy also has to answer the request for a tunnel, in any way.
+    """
     try:
-        _, host, port = origin_of(settings.proxy_for(url)[0] or url)
+        proxy, (scheme, target, target_port) = settings.proxy_for(url)[0], origin_of(url)
+        _, host, port = origin_of(proxy or url)
         async with asyncio.timeout(seconds):
-            _, writer = await asyncio.open_connection(host, port)
+            reader, writer = await asyncio.open_connection(host, port)
+            with contextlib.closing(writer):
+                if asks_proxy and proxy and scheme == "https":
+                    authority = f"{target}:{target_port}"
+                    writer.write(
+                        f"CONNECT {authority} HTTP/1.1\r\nHost: {authority}\r\n\r\n".encode()
+                    )
+                    await reader.read(1)
     except Unreachable:
         # Only the tool knows this kind of proxy, such as SOCKS. That is no sign of an outage.
         return True
     except (OSError, ValueError):
         return False
-    writer.close()
     return True
 
 

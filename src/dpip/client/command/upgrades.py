@@ -24,23 +24,25 @@ def hint_for_project(command: CommandLine, package: str, hint: str) -> str:
 
     The node knows no project, so where another release would help, it refers to `dpip outdated`.
     """
-    lock = _lock_with(command, package) if _REFERRAL in hint else None
-    if lock is None:
+    locked = _lock_with(command, package) if _REFERRAL in hint else None
+    if locked is None:
         return hint
-    advice = advice_to_upgrade(lock, package)
+    lock, version = locked
+    advice = advice_to_upgrade(lock, package, version)
     if advice.endswith(f"-- {shlex.join(command.argv)}`"):
         # That advice has just failed.
         return f"change the project's requirements, so that they allow another release of {package}"
     return advice
 
 
-def _lock_with(command: CommandLine, package: str) -> Path | None:
+def _lock_with(command: CommandLine, package: str) -> tuple[Path, str | None] | None:
+    """Return the lock file of a command's project that has a package, and the version there."""
     if not command.uses_project:
         return None
     for tool in [command.tool] if command.tool.is_known else TOOLS:
         has_locks = tool.project_file and tool.lock_format
         if has_locks and (lock := nearest(tool.lock_name, command.project)):
-            locked = packages_in(LockText(lock.name, text_of(lock)))
-            if any(entry.name == package for entry in locked):
-                return lock
+            for entry in packages_in(LockText(lock.name, text_of(lock))):
+                if entry.name == package:
+                    return lock, entry.version
     return None

@@ -27,7 +27,7 @@ from dpip.features.team.stored_rules import Teams, log_joining
 from dpip.node.index.index import NamedSource
 from dpip.node.interfaces.explainer import UNAVAILABLE
 from dpip.simple.page import PageRequest
-from dpip.simple.repository import ProjectNotFound
+from dpip.simple.repository import NoResponse, ProjectNotFound
 from dpip.simple.routing import TEAM, project_of
 from dpip.store.catalog.senders import TEAM_SENDER, forget_senders
 from dpip.store.checks.problems import Problem
@@ -122,6 +122,7 @@ class MemberRole:
             lambda: own_report(core.traffic.this_month(time.time())),
         )
         core.problems.include(self._refused_invitation)
+        core.index.upstream.health.may_be_firewalled = lambda: index.client.problem is not None
 
     def start(self) -> None:
         """Start the background tasks."""
@@ -178,7 +179,7 @@ class MemberRole:
         """Add to an error that the team server is down. A member may have no other source."""
         if error.is_of_team_server or self._client.is_connected or self._core.settings.offline:
             return error
-        if not self._core.index.upstream.health.is_down:
+        if not (isinstance(error, NoResponse) or self._core.index.upstream.health.is_down):
             return error  # An index has answered, and the tool may have to ask it again.
         explained = error.with_headers({})
         explained.message = _with_problem(error.message, self._client.why_not())

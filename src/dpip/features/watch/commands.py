@@ -195,7 +195,7 @@ def _with_file(found: LockFinding, path: Path) -> PinFinding:
     """Add the file to a finding, and for a bad release the way to replace it there."""
     hint = found["hint"]
     if found["kind"] in GONE_BAD and not hint:
-        hint = advice_to_upgrade(path, found["name"])
+        hint = advice_to_upgrade(path, found["name"], found["version"])
     return {**found, "hint": hint, "file": str(path)}
 
 

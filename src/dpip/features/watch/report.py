@@ -41,7 +41,9 @@ def print_findings(findings: Sequence[PinFinding], *, names_files: bool, as_json
 
 def _describe_bad(found: PinFinding) -> str:
     state = "in quarantine" if found["kind"] == "quarantined" else found["kind"]
-    reason = f": {found['reason']}" if found["reason"] else ""
+    # A block's reason begins with who has made it.
+    separator = " " if found["reason"].startswith("by ") else ": "
+    reason = separator + found["reason"] if found["reason"] else ""
     return f"{found['name']} {found['version']} is {state}{reason}; {found['hint']}"
 
 

@@ -160,7 +160,7 @@ class ToolConnections:
             if self._upstream.address and _way_to(*self._upstream.address) == _way_to(*address):
                 return self._upstream
         health = HostHealth(self._settings.timeouts, self._upstream.is_optional)
-        health.address = address
+        health.address, health.may_be_firewalled = address, self._upstream.may_be_firewalled
         return health
 
 
