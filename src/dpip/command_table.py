@@ -63,7 +63,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     ),
     "node open": ("features.web.commands", "Open the node's web page in a browser"),
     "node migrate": (
-        "cli.commands.node.migrate",
+        "features.servers.commands.migrate",
         "Move the state to PostgreSQL, for a team with several servers",
     ),
     "node recover": (

@@ -19,7 +19,12 @@ pytestmark = pytest.mark.process
 BARE_NODE = """
 import sys
 
-sys.modules["dpip.features"] = sys.modules["dpip.compose"] = None  # importing them fails
+import pkgutil
+import dpip.features
+
+names = {module.name for module in pkgutil.iter_modules(dpip.features.__path__)} - {"servers"}
+for name in ("dpip.compose", *(f"dpip.features.{name}" for name in names)):
+    sys.modules[name] = None  # importing it fails
 
 from dpip import settings
 from dpip.node.admin.settings import Launch

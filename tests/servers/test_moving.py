@@ -187,7 +187,7 @@ def test_no_server_follows_a_database_made_from_an_old_copy(
 def test_a_migration_that_failed_after_its_commit_is_finished(
     blank: PostgresTeam, postgres: Postgres
 ) -> None:
-    with patch("dpip.store.move_to_postgres._save_settings", raising(DiskFull("full"))):
+    with patch("dpip.features.servers.move_to_postgres._save_settings", raising(DiskFull("full"))):
         assert blank.attempt("first", "node", "migrate").returncode
     blank.run("first", "node", "migrate")
     assert blank.run("first", "config", "get", "archive_url", **ALONE) == blank.archive_url

@@ -23,8 +23,8 @@ from tests.servers.teams import ACME, ALONE, BAD_LAMP, LAMP, PostgresTeam, downl
 
 from dpip.features.guard.feeds.advisories import copy_of
 from dpip.features.private.packages import PrivatePackages
+from dpip.features.servers.team_bucket import TeamBucket
 from dpip.features.team.stored_rules import RulesOutdated, Teams
-from dpip.store.archives.team_bucket import TeamBucket
 from dpip.store.archives.uploads import UploadStore
 from dpip.store.bucket import connect
 from dpip.store.feed_times import last_fetch
@@ -252,7 +252,7 @@ def test_rules_that_another_server_has_just_issued_are_no_loss(team: PostgresTea
     invitation = team.run("one", "invite", "alice", "--url", one.url)
     assert versions(two, "lamp") == ["1.0", "2.0"]
     # The second server still relies on its last look at the database when the member comes to it.
-    with patch("dpip.node.shared_state.team_database.LEASE", 3600):
+    with patch("dpip.features.servers.database_follower.LEASE", 3600):
         team.run("one", "block", "lamp==2.0", "--why", "steals keys")
         for server in (one, two):
             address = urlsplit(server.url).netloc

@@ -68,7 +68,7 @@ def test_a_server_that_starts_without_the_database_serves_nothing(
         assert get(server, "/healthz")[0] == 200
         assert team.json(home, "status")["status"] == "not-ready"
     # However recently the server has tried in vain, the next request is served.
-    with patch("dpip.node.shared_state.team_database.LEASE", 3600):
+    with patch("dpip.features.servers.database_follower.LEASE", 3600):
         assert versions(server, "acme") == ["1.0"]
     assert get(server, "/readyz")[0] == 200
 

@@ -22,7 +22,7 @@ from tests.lib.wheels import Archive, wheel
 from tests.servers.postgres import dump, restore
 from tests.servers.teams import ALONE, BAD_LAMP, LAMP, PostgresTeam, download, get, versions
 
-from dpip.store.archives import team_pins
+from dpip.features.servers import team_pins
 from dpip.store.bucket import connect
 
 pytestmark = pytest.mark.process
@@ -422,7 +422,7 @@ def test_a_new_server_is_not_ready_until_it_has_the_snapshots(
 
     with (
         patch.object(team_pins.TeamPins, "fetch", slowly),
-        patch("dpip.node.shared_state.pin_follower.PATIENCE", 0),
+        patch("dpip.features.servers.pin_follower.PATIENCE", 0),
     ):
         new = team.start("new")
         try:
@@ -516,7 +516,7 @@ def test_a_new_container_with_the_same_volume_is_the_same_server(team: PostgresT
     # The first cannot take itself off the list, as when it is killed.
     with (
         patch("socket.gethostname", lambda: "3f9c1a"),
-        patch("dpip.store.state.postgres.servers.remove", returning(None)),
+        patch("dpip.features.servers.postgres.servers.remove", returning(None)),
     ):
         earlier = team.start("one")
         earlier.run_tasks("watermark")

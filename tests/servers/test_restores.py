@@ -36,9 +36,9 @@ from tests.servers.postgres import (
 from tests.servers.teams import ACME, ALONE, BAD_LAMP, PostgresTeam, download, get, versions
 
 from dpip.archives import RemoteStoreError
+from dpip.features.servers.postgres.markers import FOLDER, Markers
+from dpip.features.servers.postgres.restore_detection import RestoreDetector
 from dpip.store.bucket import connect
-from dpip.store.state.postgres.markers import FOLDER, Markers
-from dpip.store.state.postgres.restore_detection import RestoreDetector
 
 pytestmark = pytest.mark.process
 BLOCK = ("block", "lamp==2.0", "--why", "steals keys")

@@ -26,9 +26,9 @@ from tests.lib.wheels import wheel
 from tests.servers.postgres import Postgres, sql
 from tests.servers.teams import ACME, BAD_LAMP, PostgresTeam, download, versions
 
-from dpip.node.shared_state.team_database import QUICK_ATTEMPTS, SLOW_ATTEMPT_ROUNDS
-from dpip.store.state.postgres import servers, watermarks
-from dpip.store.state.postgres.database import POLL_INTERVAL, TeamDatabase
+from dpip.features.servers.database_follower import QUICK_ATTEMPTS, SLOW_ATTEMPT_ROUNDS
+from dpip.features.servers.postgres import servers, watermarks
+from dpip.features.servers.postgres.database import POLL_INTERVAL, TeamDatabase
 from dpip.store.state.state import State
 
 pytestmark = pytest.mark.process

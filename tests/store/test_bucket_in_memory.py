@@ -10,8 +10,8 @@ import pytest
 from obstore.store import MemoryStore
 from tests.ipfs.conformance.archive_store import put
 
+from dpip.features.servers.team_bucket import PinnedObjects, TeamBucket
 from dpip.store import bucket_copies
-from dpip.store.archives.team_bucket import PinnedObjects, TeamBucket
 from dpip.store.bucket import BucketArchives
 from dpip.store.bucket_copies import BucketCopies
 

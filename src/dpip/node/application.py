@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.handlers.fair_shares import ResponseBudget
 from dpip.base.handlers.requests import GET
+from dpip.features.servers.database_follower import DatabaseFollower
 from dpip.ipc.admin import (
     CATCH_UP,
     CHECK_FINDINGS,
@@ -65,7 +66,6 @@ from dpip.node.monitoring.status import answer_health, answer_ready
 from dpip.node.relay.assembly import build_own_index, build_relay
 from dpip.node.routing import AND_BELOW, router
 from dpip.node.shared_state.shared_home import SharedHome
-from dpip.node.shared_state.team_database import DatabaseFollower
 from dpip.simple.server import redirect_to_root
 from dpip.store.route_changes import remove_route, set_route
 from dpip.store.team_config import change_followed_indexes, set_team_setting

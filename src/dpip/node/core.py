@@ -11,10 +11,10 @@ from dpip.cache.files.downloads import Downloader
 from dpip.cache.files.files import Files
 from dpip.cache.files.provenance import ProvenanceStore
 from dpip.cache.files.sources import BucketSource, OriginSource
+from dpip.features.servers.team_sessions import owner_of
 from dpip.ipfs.disk import SharedArchiveStore, packs_size
 from dpip.node.access.private_packages import PackageAccess
 from dpip.node.access.rule_checks import RuleChecks
-from dpip.node.access.team_sessions import owner_of
 from dpip.node.admin.operations import StateChanges
 from dpip.node.health.losses import LossWatch
 from dpip.node.health.problems import KnownProblems

@@ -14,6 +14,13 @@ from urllib.parse import urlsplit
 
 from dpip.archives import RemoteStoreError
 from dpip.base.errors import DpipError
+from dpip.features.servers.database_follower import (
+    COPY_CHECK_INTERVAL,
+    FOLLOW_INTERVAL,
+    SHARING_INTERVAL,
+    WATERMARK_INTERVAL,
+)
+from dpip.features.servers.postgres.servers import id_of_home
 from dpip.home import renew_times
 from dpip.node.admin.settings import Launch
 from dpip.node.application import NodeApplication
@@ -24,17 +31,10 @@ from dpip.node.http import server
 from dpip.node.http.connection import MAX_TLS_STRANGERS
 from dpip.node.maintenance.schedule import MAINTENANCE_INTERVAL
 from dpip.node.monitoring.logs import write_repeats
-from dpip.node.shared_state.team_database import (
-    COPY_CHECK_INTERVAL,
-    FOLLOW_INTERVAL,
-    SHARING_INTERVAL,
-    WATERMARK_INTERVAL,
-)
 from dpip.store.archives.content_store import ipfs_errors
 from dpip.store.checks.problems import Problem
 from dpip.store.checks.rebuild import compute_missing_cids
 from dpip.store.kept_pages import KeptPages
-from dpip.store.state.postgres.servers import id_of_home
 from dpip.store.state.rules_in_force import mark_for_shells
 
 if TYPE_CHECKING:

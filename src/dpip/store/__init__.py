@@ -9,9 +9,7 @@ Losing `cache.db` must allow nothing that was refused before (docs/design.md#sta
 quarantines are a part of the state (`quarantine.py`), and so are the pages of pinned and prefetched
 files (`kept_pages.py`). `failures.py` notes what could not be stored.
 
-For a team with several servers, `move_to_postgres.py` moves the state into their database, and
-`team_config.py` has their common settings. What else a new server needs is in their bucket:
-`archives/team_pins.py` and `page_entries.py`.
+For a team with several servers, `team_config.py` reads their common settings.
 
 import-contracts.toml lists the modules that other packages may import.
 """

@@ -13,9 +13,9 @@ import json
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import UsageError
+from dpip.features.servers.postgres.model import WrongDatabase
 from dpip.home import Home
 from dpip.settings import OF_THE_TEAM, Settings, coerce, has_database
-from dpip.store.state.postgres.model import WrongDatabase
 from dpip.store.state.sql import upsert_into
 from dpip.store.state.state import State
 

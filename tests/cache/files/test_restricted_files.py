@@ -24,6 +24,7 @@ from dpip.cache.files import restricted_files
 from dpip.cache.files.restricted_files import PrivateFiles, PublicBlocks, PublicCopies, ReaderBlocks
 from dpip.cache.sharing import UpstreamSharing
 from dpip.features.private.packages import PrivatePackages
+from dpip.features.servers.pinned_content import FileOrigin, add_origin
 from dpip.home import Home
 from dpip.ipfs import Blockstore
 from dpip.ipfs.cid import CID, DAG_PB, RAW
@@ -37,7 +38,6 @@ from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.routing import DEFAULT_SOURCE, Routes
 from dpip.store.archives.content_store import StoreDamaged, opened
 from dpip.store.archives.owner_files import OwnerFiles, ReaderFiles
-from dpip.store.archives.pinned_content import FileOrigin, add_origin
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.file_records import FileRecord, record_on_disk
 from dpip.store.catalog.page_values import DecodedPages

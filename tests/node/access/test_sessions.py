@@ -13,11 +13,11 @@ from tests.lib.systems import not_on_windows
 from tests.node.access.asking import request, with_token
 
 from dpip.base.handlers.requests import PUBLIC_URL
+from dpip.features.servers.team_sessions import owner_of
 from dpip.home import Home
 from dpip.ipc.owner import Owner
 from dpip.ipc.process import this_process
 from dpip.node.access import sessions
-from dpip.node.access.team_sessions import owner_of
 from dpip.store.state.state import State
 
 

@@ -14,21 +14,21 @@ from tests.lib.systems import needs_symlinks
 from tests.lib.wheels import wheel
 from tests.store.homes import add_to_cache, add_uploads
 
-from dpip.home import Home
-from dpip.ipfs.disk import Archives
-from dpip.simple.model import File, Project
-from dpip.simple.routing import DEFAULT_SOURCE
-from dpip.store.archives.content_store import Limit, opened
-from dpip.store.archives.owner_files import OwnerFiles, ReaderFiles
-from dpip.store.archives.pinned_content import (
+from dpip.features.servers.pinned_content import (
     FileOrigin,
     PinnedContent,
     PinnedFile,
     add_origin,
     origins_of,
 )
-from dpip.store.archives.team_bucket import PinnedObjects, TeamBucket, TeamUploadStore
-from dpip.store.archives.team_pins import TeamPins
+from dpip.features.servers.team_bucket import PinnedObjects, TeamBucket, TeamUploadStore
+from dpip.features.servers.team_pins import TeamPins
+from dpip.home import Home
+from dpip.ipfs.disk import Archives
+from dpip.simple.model import File, Project
+from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.archives.content_store import Limit, opened
+from dpip.store.archives.owner_files import OwnerFiles, ReaderFiles
 from dpip.store.bucket import BucketArchives
 from dpip.store.catalog.file_records import to_records
 from dpip.store.catalog.records import ArchiveRecord, PageRecord

@@ -17,10 +17,11 @@ from tests.store.homes import ACME, LAMP, add_to_cache, add_uploads, file_of
 from dpip.archives import StoredArchive
 from dpip.base.errors import DpipError
 from dpip.base.system.locks import try_lock
+from dpip.features.servers.backup import as_single_server
+from dpip.features.servers.team_pins import PinFailure, TeamPins
 from dpip.home import Home
 from dpip.ipfs import CID
 from dpip.store.archives.content_store import open_archives, opened
-from dpip.store.archives.team_pins import PinFailure, TeamPins
 from dpip.store.backup import (
     BackupDamaged,
     BackupFailed,
@@ -29,7 +30,6 @@ from dpip.store.backup import (
     restore,
     writing,
 )
-from dpip.store.backup.of_team import as_single_server
 from dpip.store.backup.restoring import HomeNotEmpty
 from dpip.store.state.roles import Role
 from dpip.store.state.state import State
@@ -199,7 +199,9 @@ def test_the_backup_of_a_server_has_the_teams_key_and_not_its_database(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     # SQLite stands in for PostgreSQL.
-    monkeypatch.setattr("dpip.store.backup.of_team.State", lambda _: State(tmp_path / "database"))
+    monkeypatch.setattr(
+        "dpip.features.servers.backup.State", lambda _: State(tmp_path / "database")
+    )
     with closing(State(tmp_path / "copy")) as state:
         state.write("INSERT INTO team_files VALUES ('key', '', ?)", b"of the team")
         state.write("INSERT INTO cached_database VALUES ('id', 'team', 1, 1, '', 1, 'change', 1)")
@@ -216,7 +218,7 @@ def test_a_backup_of_packages_has_them_all_but_no_key_or_setting(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     of_team = {Home.node_key: b"of the team"}
-    monkeypatch.setattr("dpip.store.backup.of_team.as_single_server", lambda *_: of_team)
+    monkeypatch.setattr("dpip.features.servers.backup.as_single_server", lambda *_: of_team)
     home = add_uploads(home_with(tmp_path, Home.node_key, Home.packs / "pack"), ACME)
     add_to_cache(home, LAMP)
     names = {Path(name).name for name in backup(home, tmp_path / "a.tar", packages_only=True).files}
@@ -264,7 +266,9 @@ def test_the_backup_of_a_server_has_the_teams_pins_or_replaces_nothing(
             return [PinFailure(None, DpipError("the bucket has lost another pin"))]
 
     pins, checks = Pins(), iter([returning(None)] * 2 + [raising(DpipError("outdated"))])
-    monkeypatch.setattr("dpip.store.archives.team_pins.open_team_pins", lambda _: nullcontext(pins))
+    monkeypatch.setattr(
+        "dpip.features.servers.team_pins.open_team_pins", lambda _: nullcontext(pins)
+    )
     monkeypatch.setattr(writing, "role_of", lambda _: Role.SERVER)
     monkeypatch.setattr(State, "require_good_copy", lambda _: next(checks)())
     home, target = home_with(tmp_path), tmp_path / "backup.tar"

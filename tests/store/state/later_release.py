@@ -35,7 +35,7 @@ def later_release() -> Iterator[None]:
     )
     # A module that is first imported in this context would keep the later format.
     with suppress(ImportError):  # without the extra `postgres`
-        import_module("dpip.store.move_to_postgres")
+        import_module("dpip.features.servers.move_to_postgres")
     with ExitStack() as stack:
         stack.enter_context(patch.dict(schema.SQL_BY_FORMAT, {version: sql}))
         for name, module in list(sys.modules.items()):

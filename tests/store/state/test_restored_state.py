@@ -15,16 +15,16 @@ from tests.store.homes import ACME, add_uploads
 
 from dpip.archives import StoredArchive
 from dpip.features.private.recovery import recover, reserve_unlisted_names
+from dpip.features.servers.forgotten_database import ForgottenDatabase
+from dpip.features.servers.postgres import watermarks
+from dpip.features.servers.postgres.model import WrongDatabase
+from dpip.features.servers.team_bucket import TeamBucket
 from dpip.home import Home
-from dpip.node.health.forgotten_database import ForgottenDatabase
 from dpip.settings import Settings
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE
 from dpip.store.archives.content_store import open_uploads
-from dpip.store.archives.team_bucket import TeamBucket
 from dpip.store.archives.uploads import UploadStore
 from dpip.store.state.notes import Note, Notes
-from dpip.store.state.postgres import watermarks
-from dpip.store.state.postgres.model import WrongDatabase
 from dpip.store.state.routing_table import routes_at
 from dpip.store.state.state import State, StateLost
 

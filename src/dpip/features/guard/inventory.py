@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from dpip.features.guard.copies.copies import Copy
     from dpip.features.guard.policy.catalogs import GuardsByIndex
     from dpip.features.guard.policy.policy import Guard
-    from dpip.features.guard.team_downloads import TeamDownloads
+    from dpip.features.servers.team_downloads import TeamDownloads
     from dpip.settings import Settings
 
 _CLOCK_SLACK = 0.1

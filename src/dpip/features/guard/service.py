@@ -58,7 +58,7 @@ from dpip.features.guard.rules import (
     issuer_name,
     short_line,
 )
-from dpip.features.guard.team_downloads import TeamDownloads
+from dpip.features.servers.team_downloads import TeamDownloads
 from dpip.node.for_commands.page_explanation import explain_page
 from dpip.node.interfaces.explainer import Explainer, Refusal
 from dpip.node.interfaces.service import Service

@@ -23,7 +23,6 @@ from dpip import settings
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.git.sources import is_repository_archive
 from dpip.base.units import short_list
-from dpip.cli import team_pins
 from dpip.cli.arguments import add_json, add_targets, add_with, whole_project
 from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import print_summary
@@ -38,6 +37,7 @@ from dpip.features.published.exits import NotPublic
 from dpip.features.published.following import reading
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.project_page import read_page
+from dpip.features.servers.commands import pins as team_pins
 from dpip.features.snapshots.checks import check_private_names
 from dpip.features.snapshots.common import (
     PrivateInSnapshot,

@@ -22,7 +22,6 @@ from dpip.base.units import counted, format_size, short_list
 from dpip.cache.exits import Recipient
 from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.cache.sharing import UpstreamSharing
-from dpip.cli import team_pins
 from dpip.cli.output import Progress, print_result
 from dpip.cli.text import printable
 from dpip.features.prefetch import report
@@ -48,6 +47,7 @@ from dpip.features.published import kubo
 from dpip.features.published.commands import following
 from dpip.features.published.exits import HomeExits
 from dpip.features.published.ipfs_content import is_car
+from dpip.features.servers.commands import pins as team_pins
 from dpip.features.snapshots import verdicts
 from dpip.features.snapshots.across_plans import AllReleases, left_out
 from dpip.features.snapshots.common import (

@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
 from dpip.base.units import short_list
-from dpip.cli import team_pins
 from dpip.cli.output import print_result
 from dpip.cli.streams import print_summary
 from dpip.features.private.packages import SNAPSHOT_UPLOADER, PrivatePackages
 from dpip.features.published import kubo
 from dpip.features.published.commands import following
 from dpip.features.published.indexes import Subscription
+from dpip.features.servers.commands import pins as team_pins
 from dpip.features.snapshots.common import is_file, named_snapshot
 from dpip.features.snapshots.importing import roots_of
 from dpip.features.snapshots.snapshot import PIN

@@ -13,7 +13,7 @@ The team only adds inputs to what exists (docs/design.md#members):
    docs/design.md#restored-servers).
 
 `service.py` puts these into a node, in its two roles: `as_member.py` and `as_server.py`.
-`shared_members.py` is for a team with several servers. `projects.py` checks that a project names
-the team's index safely. A member who has signed in has an ordinary invitation, whose token
-`features/identity/` issues and renews.
+`projects.py` checks that a project names the team's index safely. A member who has signed in has an
+ordinary invitation, whose token `features/identity/` issues and renews. `features/servers/` lets a
+team have several servers.
 """

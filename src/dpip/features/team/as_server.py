@@ -15,6 +15,8 @@ from dpip.features.guard.inventory import state_of
 from dpip.features.guard.rules import Subject
 from dpip.features.identity.server.trust import People
 from dpip.features.private.packages import PrivatePackages, format_time
+from dpip.features.servers.postgres.model import DatabaseUnavailable, WrongDatabase
+from dpip.features.servers.shared_members import EXCHANGE_INTERVAL, SharedMembers
 from dpip.features.team import protocol, recovery
 from dpip.features.team.issuer import RulesIssuer
 from dpip.features.team.members import SAVE_INTERVAL, Members
@@ -25,11 +27,9 @@ from dpip.features.team.overview import (
     members_of,
 )
 from dpip.features.team.server import TeamServer
-from dpip.features.team.shared_members import EXCHANGE_INTERVAL, SharedMembers
 from dpip.home import Home
 from dpip.node.access.policy import Access, Route
 from dpip.store import team_config
-from dpip.store.state.postgres.model import DatabaseUnavailable, WrongDatabase
 from dpip.store.state.restores import RESUME_HINT
 from koinode.errors import UnreadableKey
 from koinode.signing import PrivateKey, key_id
@@ -44,10 +44,10 @@ if TYPE_CHECKING:
     from dpip.features.guard.service import GuardService
     from dpip.features.identity.rules import VerifiedIdentity
     from dpip.features.identity.server.tokens import IdentityTokens
+    from dpip.features.servers.postgres.servers import ListedServer
     from dpip.features.team.answers import TeamAttention
     from dpip.features.team.denied import ReadDenied
     from dpip.node.core import NodeCore
-    from dpip.store.state.postgres.servers import ListedServer
 
 
 class ServerWaiting(DpipError):

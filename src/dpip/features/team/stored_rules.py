@@ -7,10 +7,10 @@ import secrets
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import UsageError
+from dpip.features.servers.postgres import servers
 from dpip.simple.routing import TEAM
 from dpip.store.state import owner_log
 from dpip.store.state.owner_log import Step
-from dpip.store.state.postgres import servers
 from dpip.store.state.sql import insert_into, upsert_into
 
 if TYPE_CHECKING:

@@ -11,10 +11,10 @@ from dpip import settings
 from dpip.cli.arguments import add_json
 from dpip.cli.output import print_secret
 from dpip.client.node import on_demand
+from dpip.features.servers.team_sessions import owner_of
 from dpip.features.team.invite import own_url
 from dpip.home import Home
 from dpip.ipc.owner import Owner
-from dpip.node.access.team_sessions import owner_of
 from dpip.store.state.state import State
 
 if TYPE_CHECKING:

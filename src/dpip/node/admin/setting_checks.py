@@ -90,7 +90,7 @@ def check_database_url(settings: Settings) -> None:
         return
     if find_spec("psycopg") is None:
         raise missing_extra("postgres", "the setting database_url")
-    from dpip.store.state.postgres import connections  # noqa: PLC0415 - psycopg is optional
+    from dpip.features.servers.postgres import connections  # noqa: PLC0415 - psycopg is optional
 
     connections.check_url(settings.database_url)
 

@@ -29,12 +29,12 @@ from dpip.archives import RemoteStoreError
 from dpip.base.errors import DpipError
 from dpip.base.system.files import NO_SPACE
 from dpip.base.units import format_duration
+from dpip.features.servers.forgotten_database import ForgottenDatabase
+from dpip.features.servers.postgres.model import DatabaseIncomplete
 from dpip.ipfs.disk import SharedArchiveStore
-from dpip.node.health.forgotten_database import ForgottenDatabase
 from dpip.simple.repository import AccessDenied
 from dpip.store.archives.uploads import ObjectStoreUnavailable
 from dpip.store.checks.problems import DAMAGE, Problem, problems_of_home, status_of
-from dpip.store.state.postgres.model import DatabaseIncomplete
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
     from dpip.cache.pages.nearest import PageCopies
     from dpip.cache.protocols import PageFetcher
-    from dpip.node.index.bucket_pages import BucketPages
+    from dpip.features.servers.bucket_pages import BucketPages
     from dpip.node.index.index import Index
     from dpip.node.index.unlisted_files import FileNames
     from dpip.node.interfaces.rules import ReleaseRules
@@ -269,6 +269,6 @@ class Pages:
 def _bucket_pages(settings: Settings, stored: Stores, index: Index) -> BucketPages | None:
     if stored.state.database is None:
         return None
-    from dpip.node.index.bucket_pages import BucketPages  # noqa: PLC0415 - obstore is optional
+    from dpip.features.servers.bucket_pages import BucketPages  # noqa: PLC0415 - obstore is optional
 
     return BucketPages(settings, stored, index)

@@ -83,8 +83,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.archives import ArchiveStore, StoredArchive
+    from dpip.features.servers.team_bucket import TeamBucket
     from dpip.ipfs.disk import Archive, ContentPin
-    from dpip.store.archives.team_bucket import TeamBucket
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.databases import Databases
 
@@ -186,7 +186,7 @@ def open_uploads_at(loaded: settings.Settings) -> UploadStore:
     if not loaded.archive_url:
         return open_local_uploads(home)
     with _bucket_setting_errors():
-        from dpip.store.archives.team_bucket import PinnedObjects, TeamUploadStore  # noqa: PLC0415 - the same
+        from dpip.features.servers.team_bucket import PinnedObjects, TeamUploadStore  # noqa: PLC0415 - the same
         from dpip.store.bucket import BucketArchives  # noqa: PLC0415 - obstore is optional
 
         timeout = loaded.timeouts.object_store
@@ -203,7 +203,7 @@ def open_uploads_at(loaded: settings.Settings) -> UploadStore:
 def open_team_bucket(loaded: settings.Settings, copies: BucketCopies | None = None) -> TeamBucket:
     """Open the objects of the uploads of a team with several servers. Raises UsageError."""
     with _bucket_setting_errors():
-        from dpip.store.archives.team_bucket import TeamBucket  # noqa: PLC0415 - obstore is optional
+        from dpip.features.servers.team_bucket import TeamBucket  # noqa: PLC0415 - obstore is optional
 
         timeout = loaded.timeouts.object_store
         return TeamBucket(Home(loaded.home).uploads, _uploads_url(loaded), timeout, copies)

@@ -115,7 +115,7 @@ def _forget_absent_cache(manifest: Manifest, staging: Home) -> None:
 def _move_to_database(staging: Home, progress: ShowProgress) -> None:
     loaded = settings.load({"home": staging.root})
     require_postgres(loaded)
-    from dpip.store import move_to_postgres  # noqa: PLC0415 - psycopg is optional
+    from dpip.features.servers import move_to_postgres  # noqa: PLC0415 - psycopg is optional
 
     move_to_postgres.migrate(loaded, progress)
 

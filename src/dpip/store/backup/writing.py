@@ -36,6 +36,7 @@ from dpip.base.system import databases
 from dpip.base.system.files import open_shared
 from dpip.base.system.names import inside
 from dpip.base.units import counted
+from dpip.features.servers import backup as of_team
 from dpip.home import Home, belongs_to_process, from_os
 from dpip.ipfs.disk import INDEX, Archives, DiskBlockstore, packs_in_use
 from dpip.ipfs.errors import IpfsError
@@ -47,7 +48,6 @@ from dpip.store.archives.content_store import (
     pinned_archives,
 )
 from dpip.store.archives.uploads import ObjectStoreUnavailable
-from dpip.store.backup import of_team
 from dpip.store.backup.file_table import FileDigest, FileTable, digest_of, sorted_on_disk
 from dpip.store.backup.link_queries import remove_queries
 from dpip.store.backup.manifest import (
@@ -196,7 +196,7 @@ def backup(
 
 def _fetch_team_pins(home: Path, target: Path) -> list[StoredArchive]:
     """Let a server's home have all pins of its team, and return their files in the bucket."""
-    from dpip.store.archives.team_pins import open_team_pins  # noqa: PLC0415 - obstore is optional
+    from dpip.features.servers.team_pins import open_team_pins  # noqa: PLC0415 - obstore is optional
 
     with open_team_pins(home) as pins:
         failures = pins.fetch(is_to_check=lambda _: True)

@@ -35,13 +35,13 @@ from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict, TypeVar
 from dpip import settings
 from dpip.base.errors import DpipError, UsageError, missing_extra
 from dpip.base.system.databases import check_integrity, is_damage, rename_damaged
+from dpip.features.servers.postgres.model import DatabaseUnavailable, WrongDatabase
 from dpip.home import Home, disk_errors, prepare, protect
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, add_team_routes, project_of, uploads_of
 from dpip.store import disk_reserve
 from dpip.store.sqlite import DatabaseDamaged, from_sqlite, open_database
 from dpip.store.state import owner_log, shared_state
 from dpip.store.state.owner_log import Step
-from dpip.store.state.postgres.model import DatabaseUnavailable, WrongDatabase
 from dpip.store.state.roles import Role, role_of
 from dpip.store.state.route_rows import write_route
 from dpip.store.state.schema import FORMAT
@@ -52,8 +52,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator
     from pathlib import Path
 
-    from dpip.store.state.postgres.database import TeamDatabase
-    from dpip.store.state.postgres.servers import ListedServer
+    from dpip.features.servers.postgres.database import TeamDatabase
+    from dpip.features.servers.postgres.servers import ListedServer
     from dpip.store.state.sql import SqlConnection
 
 log = logging.getLogger(__name__)
@@ -187,7 +187,7 @@ class State:
         home.require_primary("the setting database_url")
         loaded = settings.load({"home": home.root})
         require_postgres(loaded)
-        from dpip.store.state.postgres.database import TeamDatabase  # noqa: PLC0415 - optional
+        from dpip.features.servers.postgres.database import TeamDatabase  # noqa: PLC0415 - optional
 
         return TeamDatabase(loaded, home, self.connection, for_node=for_node)
 
@@ -383,7 +383,7 @@ class State:
         """Return the servers of the team; none without PostgreSQL. Raises DatabaseUnavailable."""
         if not self.is_in_postgres:
             return []
-        from dpip.store.state.postgres import servers  # noqa: PLC0415 - slow, rarely needed
+        from dpip.features.servers.postgres import servers  # noqa: PLC0415 - slow, rarely needed
 
         with self._configured_database().for_notes(even_if_behind=True) as database:
             return servers.read(database)

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 from dpip.base.files import output
 from dpip.base.system.processes import sigterm_as_interrupt
 from dpip.base.units import counted, format_size
-from dpip.cli import team_pins
 from dpip.cli.output import Progress, print_result
+from dpip.features.servers.commands import pins as team_pins
 from dpip.store.backup import backup, restore
 from dpip.store.backup.manifest import is_backup
 from dpip.store.checks.home_check import REPAIR_HINT

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, NamedTuple
 from dpip import settings
 from dpip.base.errors import DiskFull, DpipError, NotRunning
 from dpip.base.units import counted, format_size
-from dpip.cli import team_pins
 from dpip.cli.arguments import add_json, seconds
 from dpip.cli.output import Progress, print_result
 from dpip.client.node import queries
+from dpip.features.servers.commands import pins as team_pins
 from dpip.home import Home, check_format, check_owner
 from dpip.ipc.admin import STORE_USE
 from dpip.ipfs import disk

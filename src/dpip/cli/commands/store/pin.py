@@ -14,7 +14,6 @@ from dpip import settings
 from dpip.base.errors import UsageError
 from dpip.base.packages.hashes import is_sha256
 from dpip.base.units import counted
-from dpip.cli import team_pins
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import print_summary, terminal_of
@@ -23,6 +22,7 @@ from dpip.client.environments.installed_archives import (
     matching_archives,
     parse_filename_or_requirement,
 )
+from dpip.features.servers.commands import pins as team_pins
 from dpip.ipfs import CID
 from dpip.ipfs.disk import PARTIAL, PIN, ContentPin, Pins
 from dpip.ipfs.errors import InvalidCid
@@ -162,7 +162,7 @@ def _is_automatic(name: str) -> bool:
 
 def _take_from_bucket(loaded: Settings, archives: Archives, arguments: list[str]) -> None:
     """Let this server of a team have the named packages that only others have downloaded."""
-    from dpip.store.page_entries import PageEntries  # noqa: PLC0415 - obstore is optional
+    from dpip.features.servers.page_entries import PageEntries  # noqa: PLC0415 - obstore is optional
 
     with Databases(loaded.home) as databases:
         entries = PageEntries(loaded, databases.state)

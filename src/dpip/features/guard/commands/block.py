@@ -216,7 +216,7 @@ def _is_known(name: str, databases: Databases) -> bool:
 
 def _may_be_in_bucket(name: str, databases: Databases) -> bool:
     """Return False if it is certain that no server of the team has stored a project."""
-    from dpip.store.page_entries import PageEntries  # noqa: PLC0415 - obstore is optional
+    from dpip.features.servers.page_entries import PageEntries  # noqa: PLC0415 - obstore is optional
 
     with suppress(DpipError, OSError):
         return bool(PageEntries(settings.load(), databases.state).names(name))

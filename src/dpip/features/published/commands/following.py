@@ -18,7 +18,6 @@ from dpip.base.errors import UsageError
 from dpip.base.http.addresses import is_loopback
 from dpip.base.system.locks import writing
 from dpip.cache.sharing import UpstreamSharing
-from dpip.cli import team_pins
 from dpip.cli.commands.config import apply, update
 from dpip.cli.output import Progress
 from dpip.cli.setting_conflicts import refuse_other_port
@@ -30,6 +29,7 @@ from dpip.features.published.following import reading
 from dpip.features.published.following import refresh_heads as refresh
 from dpip.features.published.indexes import Subscription, check_followed_indexes
 from dpip.features.published.keep import release_ended
+from dpip.features.servers.commands import pins as team_pins
 from dpip.home import Home, disk_errors, prepare
 from dpip.ipc.starting import started_node
 from dpip.ipfs import CID

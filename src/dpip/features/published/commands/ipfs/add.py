@@ -6,10 +6,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
-from dpip.cli import team_pins
 from dpip.cli.output import Progress
 from dpip.features.published import ipfs_content, kubo
 from dpip.features.published.commands.ipfs.output import action, home_settings, print_value
+from dpip.features.servers.commands import pins as team_pins
 from dpip.ipfs.disk import Batch, ContentPin
 from dpip.ipfs.unixfs import FileHasher, Profile
 

@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.files import output
-from dpip.cli import team_pins
 from dpip.features.published import confidential, ipfs_content, kubo, tree
 from dpip.features.published.commands.ipfs.output import (
     action,
@@ -19,6 +18,7 @@ from dpip.features.published.commands.ipfs.output import (
     resolve_path,
 )
 from dpip.features.published.following import reading
+from dpip.features.servers.commands import pins as team_pins
 from dpip.ipfs import CID, RAW, car, inline, unixfs
 from dpip.ipfs.disk import ContentPin
 from dpip.ipfs.errors import InvalidBlock, LimitExceeded, NotFound

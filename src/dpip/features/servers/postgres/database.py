@@ -19,13 +19,10 @@ from psycopg.errors import UndefinedTable
 
 from dpip import __version__
 from dpip.base.system.databases import columns, keep_copy, open_existing
-from dpip.home import OLDEST_STATE_FORMAT, disk_errors
-from dpip.store.sqlite import from_sqlite
-from dpip.store.state import lost_changes
-from dpip.store.state.postgres import checks, restore_detection, schema, servers, watermarks
-from dpip.store.state.postgres.connections import Connections
-from dpip.store.state.postgres.markers import Marker, Markers
-from dpip.store.state.postgres.model import (
+from dpip.features.servers.postgres import checks, restore_detection, schema, servers, watermarks
+from dpip.features.servers.postgres.connections import Connections
+from dpip.features.servers.postgres.markers import Marker, Markers
+from dpip.features.servers.postgres.model import (
     LEASE,
     DatabaseBehind,
     DatabaseIncomplete,
@@ -36,8 +33,11 @@ from dpip.store.state.postgres.model import (
     check_database,
     incomplete,
 )
-from dpip.store.state.postgres.restore_detection import RestoreDetector
-from dpip.store.state.postgres.servers import HEARTBEAT_INTERVAL, ListedServer
+from dpip.features.servers.postgres.restore_detection import RestoreDetector
+from dpip.features.servers.postgres.servers import HEARTBEAT_INTERVAL, ListedServer
+from dpip.home import OLDEST_STATE_FORMAT, disk_errors
+from dpip.store.sqlite import from_sqlite
+from dpip.store.state import lost_changes
 from dpip.store.state.schema import FORMAT
 from dpip.store.state.sql import insert_into
 from dpip.store.state.tables import TABLES
@@ -46,9 +46,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from contextlib import AbstractContextManager
 
+    from dpip.features.servers.postgres.connections import Transaction
     from dpip.home import Home
     from dpip.settings import Settings
-    from dpip.store.state.postgres.connections import Transaction
     from dpip.store.state.sql import SqlConnection
 
 log = logging.getLogger(__name__)

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from dpip.base.errors import DpipError
+from dpip.features.servers.pin_follower import Attempt, is_attempt_due, pins_to_check
+from dpip.features.servers.team_pins import PinFailure, PinState
 from dpip.ipfs import CID
 from dpip.ipfs.disk import ContentPin
-from dpip.node.shared_state.pin_follower import Attempt, is_attempt_due, pins_to_check
-from dpip.store.archives.team_pins import PinFailure, PinState
 
 LAMP, DESK = (ContentPin(CID.parse("f01551220" + "0" * 64), name) for name in ("lamp", "desk"))
 TABLE = {LAMP: PinState(holds=True, at=1), DESK: PinState(holds=True, at=1)}

@@ -19,6 +19,22 @@ from dpip.archives import LocalArchives
 from dpip.base.errors import UsageError
 from dpip.base.files import output, toml
 from dpip.base.system.databases import columns
+from dpip.features.servers.postgres import schema, servers, watermarks
+from dpip.features.servers.postgres.checks import BATCH
+from dpip.features.servers.postgres.connections import Connections
+from dpip.features.servers.postgres.database import (
+    WRITE,
+    TeamDatabase,
+    read_cached_position,
+    read_position,
+    write_cached_position,
+)
+from dpip.features.servers.postgres.model import (
+    DatabaseUnavailable,
+    WrongDatabase,
+    bucket_location,
+    team_id_of,
+)
 from dpip.home import Home, disk_errors
 from dpip.settings import OF_THE_TEAM, Settings, default_index, saved
 from dpip.store import team_config
@@ -26,22 +42,6 @@ from dpip.store.archives.content_store import ipfs_errors, open_team_bucket, ope
 from dpip.store.archives.uploads import ObjectStoreUnavailable
 from dpip.store.checks.home_check import check_home
 from dpip.store.state import restores
-from dpip.store.state.postgres import schema, servers, watermarks
-from dpip.store.state.postgres.checks import BATCH
-from dpip.store.state.postgres.connections import Connections
-from dpip.store.state.postgres.database import (
-    WRITE,
-    TeamDatabase,
-    read_cached_position,
-    read_position,
-    write_cached_position,
-)
-from dpip.store.state.postgres.model import (
-    DatabaseUnavailable,
-    WrongDatabase,
-    bucket_location,
-    team_id_of,
-)
 from dpip.store.state.schema import FORMAT
 from dpip.store.state.sql import insert_into
 from dpip.store.state.state import LostUpload, State, StateLost
@@ -52,7 +52,7 @@ from koinode.signing import PrivateKey
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from dpip.store.archives.team_bucket import TeamBucket
+    from dpip.features.servers.team_bucket import TeamBucket
     from dpip.store.state.sql import SqlConnection
 
     ShowProgress = Callable[[int, int, str], object]

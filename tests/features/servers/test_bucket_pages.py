@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from itertools import permutations
 
-from dpip.node.index.bucket_pages import with_entries
+from dpip.features.servers.bucket_pages import with_entries
+from dpip.features.servers.page_entries import PageEntry
 from dpip.simple.model import File
-from dpip.store.page_entries import PageEntry
 
 NAME = "lamp-1.0.tar.gz"
 OLD, NEW = (File(NAME, "https://a.invalid/", {"sha256": letter * 64}) for letter in "ab")

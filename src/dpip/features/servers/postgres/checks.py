@@ -11,8 +11,8 @@ from __future__ import annotations
 import hashlib
 from typing import TYPE_CHECKING, Any
 
-from dpip.store.state.postgres.model import incomplete
-from dpip.store.state.postgres.schema import CACHED_TABLES
+from dpip.features.servers.postgres.model import incomplete
+from dpip.features.servers.postgres.schema import CACHED_TABLES
 from dpip.store.state.schema import tables_of
 from dpip.store.state.tables import OnServers, on_servers
 
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     import sqlite3
     from collections.abc import Iterable, Iterator, Sequence
 
-    from dpip.store.state.postgres.model import Position
+    from dpip.features.servers.postgres.model import Position
     from dpip.store.state.sql import SqlConnection
 
 BATCH = 500

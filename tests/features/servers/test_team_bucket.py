@@ -10,7 +10,7 @@ from obstore.store import MemoryStore
 from tests.features.private.uploads import NOW, upload
 
 from dpip.features.private.packages import PrivatePackages
-from dpip.store.archives.team_bucket import PinnedObjects, TeamBucket, TeamUploadStore
+from dpip.features.servers.team_bucket import PinnedObjects, TeamBucket, TeamUploadStore
 from dpip.store.bucket import BucketArchives
 from dpip.store.databases import Databases
 

@@ -20,6 +20,7 @@ from typing import TYPE_CHECKING
 
 from dpip.archives import RangeReader, RemoteStoreError, check_names
 from dpip.base.errors import DpipError
+from dpip.features.servers.postgres.model import DatabaseUnavailable
 from dpip.home import disk_errors
 from dpip.store.archives.uploads import (
     CacheAndUploadsInBucket,
@@ -28,7 +29,6 @@ from dpip.store.archives.uploads import (
     UploadStore,
 )
 from dpip.store.bucket import PIECE, UNVERIFIED, BucketArchives, ListEntry
-from dpip.store.state.postgres.model import DatabaseUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterator, Sequence

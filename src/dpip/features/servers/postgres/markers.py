@@ -11,16 +11,16 @@ from typing import TYPE_CHECKING, NamedTuple
 from obstore.exceptions import BaseError
 
 from dpip.archives import RemoteStoreError
+from dpip.features.servers.postgres.model import bucket_location
 from dpip.ipfs.errors import InvalidArgument
 from dpip.store.bucket import connect, explained
-from dpip.store.state.postgres.model import bucket_location
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from obstore.store import ObjectStore
 
-    from dpip.store.state.postgres.model import Position
+    from dpip.features.servers.postgres.model import Position
 
 FOLDER = "uploads/markers"
 MAX_SIZE = 2**26

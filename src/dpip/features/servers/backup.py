@@ -13,9 +13,9 @@ from pathlib import Path
 
 from dpip.base.files import toml
 from dpip.base.system.databases import columns
+from dpip.features.servers.postgres.model import DatabaseUnavailable
 from dpip.home import Home
 from dpip.settings import OF_THE_TEAM
-from dpip.store.state.postgres.model import DatabaseUnavailable
 from dpip.store.state.sql import insert_into
 from dpip.store.state.state import State
 from dpip.store.state.tables import OnServers, on_servers

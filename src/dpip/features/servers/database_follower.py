@@ -1,6 +1,6 @@
 """One of several servers of a team: it applies what the others have changed in their database.
 
-`store/state/postgres/__init__.py` explains why no request misses a change that was acknowledged
+`postgres/__init__.py` explains why no request misses a change that was acknowledged
 before it. During an outage, a server goes on with the rules that it has. But one that has not
 reached the database since its start serves nothing, because its cache may be empty or months old.
 """
@@ -16,9 +16,14 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
+from dpip.features.servers.postgres.model import (
+    LEASE,
+    DatabaseBehind,
+    DatabaseUnavailable,
+    Position,
+)
 from dpip.settings import OF_THE_TEAM, Settings
 from dpip.store.checks.problems import Problem
-from dpip.store.state.postgres.model import LEASE, DatabaseBehind, DatabaseUnavailable, Position
 from dpip.store.team_config import with_team_settings
 
 if TYPE_CHECKING:
@@ -28,8 +33,8 @@ if TYPE_CHECKING:
     from starlette.responses import Response
 
     from dpip.base.handlers.responses import Handler
+    from dpip.features.servers.postgres.database import TeamDatabase
     from dpip.node.core import NodeCore
-    from dpip.store.state.postgres.database import TeamDatabase
 
 log = logging.getLogger(__name__)
 FOLLOW_INTERVAL = 0.5
@@ -70,7 +75,7 @@ class DatabaseFollower:
         self._applied: object = None
         self._applied_position = Position()
         self._applying = asyncio.Lock()
-        from dpip.node.shared_state.pin_follower import PinFollower  # noqa: PLC0415 - obstore is optional
+        from dpip.features.servers.pin_follower import PinFollower  # noqa: PLC0415 - obstore is optional
 
         self.pins = PinFollower(core, database)
 

@@ -31,12 +31,12 @@ from obstore.exceptions import BaseError
 from dpip.archives import RemoteStoreError
 from dpip.base.secrets.url_secrets import bare_url
 from dpip.base.threads.workers import in_parallel
+from dpip.features.servers.pinned_content import FileOrigin, add_origin
 from dpip.home import Home
 from dpip.ipfs.disk import SharedArchiveStore
 from dpip.simple.model import File  # noqa: TC001 - msgspec reads the type
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store import team_config
-from dpip.store.archives.pinned_content import FileOrigin, add_origin
 from dpip.store.bucket import connect, explained
 from dpip.store.catalog.file_records import to_record
 from dpip.store.catalog.records import ArchiveRecord

@@ -10,9 +10,9 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from dpip.archives import RemoteStoreError
+from dpip.features.servers.postgres.model import WrongDatabase, team_id_of
 from dpip.home import Home
 from dpip.store.archives.content_store import open_team_bucket
-from dpip.store.state.postgres.model import WrongDatabase, team_id_of
 
 if TYPE_CHECKING:
     from dpip.settings import Settings

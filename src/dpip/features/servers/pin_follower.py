@@ -1,8 +1,8 @@
 """One of several servers of a team: it fetches the team's pins and snapshots, and shares its own.
 
-`store/archives/team_pins.py` does the work. A new server serves nothing until it has tried to fetch
+`team_pins.py` does the work. A new server serves nothing until it has tried to fetch
 all of them: without a snapshot, it would tell members that its packages do not exist. Later pins
-are fetched in the background, while the command that has made them waits (`cli/team_pins.py`).
+are fetched in the background, while the command that has made them waits (`commands/pins.py`).
 """
 
 from __future__ import annotations
@@ -12,17 +12,17 @@ import time
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DpipError
-from dpip.store.archives.team_pins import TeamPins, read_pins
+from dpip.features.servers.postgres.model import DatabaseUnavailable
+from dpip.features.servers.team_pins import TeamPins, read_pins
 from dpip.store.checks.problems import Problem
-from dpip.store.state.postgres.model import DatabaseUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
+    from dpip.features.servers.postgres.database import TeamDatabase
+    from dpip.features.servers.team_pins import PinFailure, PinState
     from dpip.ipfs.disk import ContentPin
     from dpip.node.core import NodeCore
-    from dpip.store.archives.team_pins import PinFailure, PinState
-    from dpip.store.state.postgres.database import TeamDatabase
 
 RETRY_INTERVAL = 5.0
 """Seconds after a failure until the next attempt."""

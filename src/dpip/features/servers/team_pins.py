@@ -30,6 +30,8 @@ import msgspec
 from dpip.base.errors import DpipError
 from dpip.base.files.digest import hash_of
 from dpip.base.threads.workers import in_parallel
+from dpip.features.servers.pinned_content import PinnedContent, PinnedFile, add_origin, origins_of
+from dpip.features.servers.team_bucket import TeamUploadStore
 from dpip.home import disk_errors
 from dpip.ipfs import CID, car
 from dpip.ipfs.disk import ArchiveBlockstore, Batch, ContentPin
@@ -38,9 +40,7 @@ from dpip.ipfs.unixfs import children, walk
 from dpip.store.archives import content_store
 from dpip.store.archives.content_store import NotInStore, ipfs_errors, owners_pins
 from dpip.store.archives.owner_files import OwnerFiles, ReaderFiles
-from dpip.store.archives.pinned_content import PinnedContent, PinnedFile, add_origin, origins_of
 from dpip.store.archives.repositories import note_removal
-from dpip.store.archives.team_bucket import TeamUploadStore
 from dpip.store.archives.uploads import NewFile, put_copy
 from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.databases import Databases

@@ -1,7 +1,7 @@
 """One of several servers of a team: during an outage, it offers all that the bucket has.
 
 Each server has a catalog of its own, and a new one has none. So whoever stores a public file also
-leaves its page entry in the bucket (`store/page_entries.py`), and whoever gets a newer page updates
+leaves its page entry in the bucket (`page_entries.py`), and whoever gets a newer page updates
 the entries, so that yanks and deletions reach the others. They are read only if upstream fails.
 
 Then the entries of a project are merged with the stored page, if there is one. The result
@@ -25,6 +25,7 @@ from dpip.archives import RemoteStoreError
 from dpip.base.http.urls import NOT_FOUND
 from dpip.base.threads.storage import to_storage_thread
 from dpip.base.threads.workers import in_parallel
+from dpip.features.servers.page_entries import DELETED, PageEntries, PageEntry
 from dpip.ipfs.disk import SharedArchiveStore
 from dpip.simple.model import Project, files_of_index, is_valid_name, with_files
 from dpip.simple.page import PARTIAL_WARNING, PageResponse
@@ -33,17 +34,16 @@ from dpip.store.catalog import deletions
 from dpip.store.catalog.records import BUCKET_SENDER
 from dpip.store.catalog.senders import joint_sender
 from dpip.store.catalog.tombstones import QUARANTINED, Reason
-from dpip.store.page_entries import DELETED, PageEntries, PageEntry
 
 if TYPE_CHECKING:
     from collections.abc import Container, Iterable, Iterator, Mapping
 
+    from dpip.features.servers.page_entries import EntryName
     from dpip.node.index.index import Index
     from dpip.settings import Settings
     from dpip.simple.model import File
     from dpip.store.catalog.file_records import FileRecord
     from dpip.store.catalog.records import PageRecord
-    from dpip.store.page_entries import EntryName
     from dpip.store.stores import Stores
 
 log = logging.getLogger(__name__)

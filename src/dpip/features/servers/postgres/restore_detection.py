@@ -28,21 +28,21 @@ import msgspec
 from dpip.archives import RemoteStoreError
 from dpip.base.errors import UsageError
 from dpip.base.times import moment
+from dpip.features.servers.postgres.checks import count_rows
+from dpip.features.servers.postgres.markers import Marker
+from dpip.features.servers.postgres.model import incomplete
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM, Routes, project_of
 from dpip.store.quarantine import Quarantine
 from dpip.store.state import lost_changes, owner_log, revocations
 from dpip.store.state.lost_names import lost_names
 from dpip.store.state.owner_log import MAKING_PUBLIC, Step
-from dpip.store.state.postgres.checks import count_rows
-from dpip.store.state.postgres.markers import Marker
-from dpip.store.state.postgres.model import incomplete
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from contextlib import AbstractContextManager
 
-    from dpip.store.state.postgres.markers import Markers
-    from dpip.store.state.postgres.model import Position
+    from dpip.features.servers.postgres.markers import Markers
+    from dpip.features.servers.postgres.model import Position
     from dpip.store.state.sql import SqlConnection
 
 log = logging.getLogger(__name__)

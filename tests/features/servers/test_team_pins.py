@@ -16,14 +16,14 @@ from tests.ipfs.trees import add_wrapped
 from tests.lib.wheels import wheel
 
 from dpip.base.git.sources import GitSource
+from dpip.features.servers.pinned_content import PinnedContent, PinnedFile
+from dpip.features.servers.team_bucket import PinnedObjects, TeamBucket, TeamUploadStore
+from dpip.features.servers.team_pins import TeamPins
 from dpip.home import Home
 from dpip.ipfs import MemoryBlockstore, unixfs
 from dpip.ipfs.disk import ArchiveBlockstore, Archives, ContentPin, DiskBlockstore
 from dpip.store.archives.owner_files import OwnerFiles, ReaderFiles
-from dpip.store.archives.pinned_content import PinnedContent, PinnedFile
 from dpip.store.archives.repositories import note_arrival, repository_files
-from dpip.store.archives.team_bucket import PinnedObjects, TeamBucket, TeamUploadStore
-from dpip.store.archives.team_pins import TeamPins
 from dpip.store.bucket import BucketArchives
 from dpip.store.catalog.file_records import record_on_disk
 from dpip.store.catalog.records import ArchiveRecord

@@ -19,8 +19,8 @@ if TYPE_CHECKING:
     from contextlib import AbstractContextManager
     from pathlib import Path
 
+    from dpip.features.servers.team_pins import TeamPins
     from dpip.ipfs.disk import ContentPin
-    from dpip.store.archives.team_pins import TeamPins
     from dpip.store.state.state import State
 
 POLL_INTERVAL = 0.1
@@ -81,7 +81,7 @@ def remove_unused(home: Path) -> int:
 
 
 def _opened(home: Path) -> AbstractContextManager[TeamPins]:
-    from dpip.store.archives.team_pins import open_team_pins  # noqa: PLC0415 - obstore is optional
+    from dpip.features.servers.team_pins import open_team_pins  # noqa: PLC0415 - obstore is optional
 
     return open_team_pins(home)
 

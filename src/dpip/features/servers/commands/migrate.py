@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING
 from dpip import settings
 from dpip.base.errors import AlreadyRunning, UsageError
 from dpip.base.units import counted
-from dpip.cli import team_pins
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, print_result
+from dpip.features.servers.commands import pins as team_pins
 from dpip.home import Home, check_format
 from dpip.ipc.process import home_lock, read_record
 from dpip.store.checks.home_check import REPAIR_HINT
@@ -41,7 +41,7 @@ def run(args: argparse.Namespace) -> int:
             hint="set DPIP_DATABASE_URL=postgresql://USER:PASSWORD@HOST/NAME, and DPIP_ARCHIVE_URL",
         )
     require_postgres(loaded)
-    from dpip.store import move_to_postgres  # noqa: PLC0415 - psycopg is optional
+    from dpip.features.servers import move_to_postgres  # noqa: PLC0415 - psycopg is optional
 
     if outcome := move_to_postgres.finish_if_migrated(loaded):
         text = "Nothing has changed: the database has a team, and this is one of its servers"

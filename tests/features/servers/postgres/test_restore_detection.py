@@ -16,18 +16,18 @@ from tests.lib.stand_ins import raising, recorded_calls
 from dpip.archives import RemoteStoreError
 from dpip.base.errors import DpipError
 from dpip.features.private.packages import PrivatePackages
-from dpip.features.team import recovery
-from dpip.simple.routing import DEFAULT_SOURCE
-from dpip.store.state import owner_log
-from dpip.store.state.owner_log import Step
-from dpip.store.state.postgres import restore_detection
-from dpip.store.state.postgres.markers import Marker, Markers
-from dpip.store.state.postgres.model import Position
-from dpip.store.state.postgres.restore_detection import (
+from dpip.features.servers.postgres import restore_detection
+from dpip.features.servers.postgres.markers import Marker, Markers
+from dpip.features.servers.postgres.model import Position
+from dpip.features.servers.postgres.restore_detection import (
     RestoreDetector,
     is_waiting_since,
     summarize,
 )
+from dpip.features.team import recovery
+from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.state import owner_log
+from dpip.store.state.owner_log import Step
 
 
 def marker(number: int, **fields: Any) -> Marker:

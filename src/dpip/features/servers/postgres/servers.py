@@ -18,7 +18,7 @@ import msgspec
 
 from dpip.base.system.files import write_atomically
 from dpip.base.units import format_duration
-from dpip.store.state.postgres import watermarks
+from dpip.features.servers.postgres import watermarks
 from dpip.store.state.sql import on_conflict_update
 
 if TYPE_CHECKING:
