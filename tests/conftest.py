@@ -25,6 +25,9 @@ import pytest
 from hypothesis import HealthCheck, settings
 from tests.lib import programs, warm_start
 
+from dpip.features import DATABASE_DRIVER
+from dpip.settings import register_driver
+
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
     from pathlib import Path
@@ -48,6 +51,9 @@ if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
 os.environ["DPIP_TIMEOUTS"] = (
     "all=3600,index_retry=0.01,transport_retry=0.01,silent_server=0,bucket_check=0"
 )
+
+# Tests open the store without passing any of dpip's entry points.
+register_driver(DATABASE_DRIVER)
 
 _may_start_processes = True
 

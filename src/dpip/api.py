@@ -17,6 +17,7 @@ from dpip import settings
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.http.urls import without_credentials
 from dpip.client.node import users
+from dpip.features import DATABASE_DRIVER
 from dpip.features.resolve import ignored_settings
 from dpip.features.resolve.indexes import default_index
 from dpip.features.resolve.inputs import make_request, read_inputs
@@ -39,6 +40,7 @@ if TYPE_CHECKING:
     from dpip.resolver import Pin, Solution
 
 StrPath = str | os.PathLike[str]
+settings.register_driver(DATABASE_DRIVER)
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
     from dpip.cache.configured import ConfiguredIndex
     from dpip.cache.protocols import PageFetcher
-    from dpip.cli.additions import DoctorReport, StatusReport
+    from dpip.cli.additions import DoctorReport, StatusReport, TeamPinCommands
     from dpip.cli.output import Field
     from dpip.client.node.link import NodeLink
     from dpip.client.run.node_session import NodeSession
@@ -63,7 +63,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     ),
     "node open": ("features.web.commands", "Open the node's web page in a browser"),
     "node migrate": (
-        "features.servers.commands.migrate",
+        "features.servers.commands",
         "Move the state to PostgreSQL, for a team with several servers",
     ),
     "node recover": (
@@ -189,6 +189,14 @@ def print_cached_result(argv: Sequence[str]) -> bool:
     from dpip.features.resolve import command_cache
 
     return command_cache.print_cached(argv[1:])
+
+
+def register_driver() -> None:
+    """Tell the store which module opens a team's database, if a home turns out to have one."""
+    from dpip import settings
+
+    # This is `features.DATABASE_DRIVER`, but not every command imports that package.
+    settings.register_driver("dpip.features.servers.driver")
 
 
 def import_command(name: str) -> ModuleType:
@@ -341,6 +349,10 @@ def setting_checks(name: str) -> list[Callable[[Settings], None]]:
         from dpip.features.guard.feeds.feeds import check_feeds
 
         return [check_feeds]
+    if name == "database_url":
+        from dpip.features.servers.driver import check_database_url
+
+        return [check_database_url]
     if name == "kubo":
         from dpip.features.published.kubo import check_address
 
@@ -361,6 +373,13 @@ def after_store_change() -> list[Callable[[Settings, str], None]]:
     from dpip.features.published.kubo import update_daemon
 
     return [update_daemon]
+
+
+def team_pins() -> TeamPinCommands:
+    """Return the functions that make pins hold on all servers of a team, or end them there."""
+    from dpip.features.servers import pin_commands
+
+    return pin_commands
 
 
 def root_at_address(settings: Settings, archives: Archives, address: str, *, fetch: bool) -> CID:

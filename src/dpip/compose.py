@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
 
+from dpip.features import DATABASE_DRIVER
 from dpip.features.guard.service import GuardService
 from dpip.features.guard.serving.release_rules import GuardRules
 from dpip.features.identity.server.service import IdentityService
@@ -38,6 +39,8 @@ from dpip.features.published.following.layer import (
     SnapshotFilter,
 )
 from dpip.features.published.service import PublishedService
+from dpip.features.servers.service import ServersFeature, open_bucket_pages
+from dpip.features.servers.team_sessions import owner_of
 from dpip.features.team.as_member import TeamSource, choose_team
 from dpip.features.team.service import TeamService
 from dpip.features.watch.service import WatchService
@@ -49,12 +52,14 @@ from dpip.node.foundation import Foundation
 from dpip.node.index.default_indexes import DefaultIndexes
 from dpip.node.index.index import Index
 from dpip.node.lifecycle import Node
+from dpip.settings import register_driver
 from dpip.store.stores import Stores
 from dpip.store.team_config import with_team_settings
 
 if TYPE_CHECKING:
     from dpip.node.admin.settings import Launch
     from dpip.node.health.supervisor import Supervisor
+    from dpip.node.index.pages import RemoteFiles
     from dpip.settings import Settings
 
 
@@ -72,6 +77,8 @@ class Features:
     """Uploads of private packages."""
     team: TeamService
     """Being a member of a team, or its server."""
+    servers: ServersFeature
+    """Being one of several servers of a team."""
     identity: IdentityService
     """Signing in with OpenID Connect."""
     web: WebService
@@ -99,6 +106,8 @@ def build(
     `supervisor` decides when the background tasks run; by default, each on its own schedule.
     """
     # 1. The stores
+    # With the setting `database_url`, the driver opens the database and bucket of several servers.
+    register_driver(DATABASE_DRIVER)
     stores = Stores(settings.home)
     # The team's rules are activated before `Foundation` reads which names are private.
     choose_team(settings, stores)
@@ -129,10 +138,15 @@ def build(
     rules = GuardRules(foundation, index)
     peer_sources = PeerSources(foundation, index, defaults, rules, peer_graph)
     identity_tokens = IdentityTokens(stores.state)
+    bucket_pages = open_bucket_pages(foundation, index)
+    remote_files: list[RemoteFiles] = [peer_sources.exchange, followed, *team_source.copies]
+    if bucket_pages is not None:
+        remote_files.append(bucket_pages)
     # `team_source.copies` is a list with the team server, which caches public pages and files too.
     # `peer_sources.exchange` downloads files from other nodes.
     extensions = CacheExtensions(
         page_copies=team_source.copies,
+        page_in_outage=bucket_pages.page_of if bucket_pages else None,
         page_filters=[
             SkippedIndexFilter(followed, index),
             RemovedIndexFilter(followed),
@@ -143,16 +157,18 @@ def build(
         file_copies=team_source.index,
         peers=peer_sources.network,
         metadata_peers=peer_sources.exchange.metadata,
-        remote_files=[peer_sources.exchange, followed, *team_source.copies],
+        remote_files=remote_files,
         file_names=peer_sources.file_names,
         rules=rules,
         tokens=[uploads, identity_tokens],
+        owner=owner_of(settings.home, stores.state),
     )
     core = NodeCore(foundation, index, defaults, extensions, supervisor)
 
     # 4. The services
+    servers = ServersFeature(core, bucket_pages)
     published = PublishedService(core, followed, rules.guards.main)
-    guard = GuardService(core, rules, koi)
+    guard = GuardService(core, rules, koi, servers.downloads)
     # Peers also pass on signed blocks, and the *heads* (latest versions) of published indexes.
     peers = PeersService(
         core, peer_sources, koi, signed_rules=guard.events.handler, heads=published.heads
@@ -164,6 +180,7 @@ def build(
         identity_tokens,
         peers.koi_node.key,
         read_denied=partial(denied_names, settings.home),
+        members=servers.members,
     )
     features = Features(
         guard=guard,
@@ -171,6 +188,7 @@ def build(
         published=published,
         private=PrivateService(core, uploads),
         team=team,
+        servers=servers,
         identity=IdentityService(core, identity_tokens, team.as_server.key_id),
         web=WebService(core, guard, peers, team),
         mirror=MirrorExplainer(core, mirror),
@@ -185,6 +203,7 @@ def _server_extensions(core: NodeCore, features: Features) -> ServerExtensions:
     published = features.published
     peers = features.peers
     team = features.team
+    servers = features.servers
     identity = features.identity
     web = features.web
     sync = NodeSync(core, published.followed, guard.guard)
@@ -206,14 +225,16 @@ def _server_extensions(core: NodeCore, features: Features) -> ServerExtensions:
             *identity.routes,
             *web.routes,
         ],
+        middleware=servers.middleware,
         owner_choices=owner_choices,
         blockstore_wrappers=published.blockstore_wrappers,
-        before_packages=team.before_packages,
+        before_packages=[*servers.before_packages, *team.before_packages],
         admin_handlers=[
             *private.admin_handlers,
             *guard.admin_handlers,
             *peers.admin_handlers,
             *team.admin_handlers,
+            *servers.admin_handlers,
             *identity.admin_handlers,
             *published.admin_handlers,
             *sync.admin_handlers,
@@ -230,5 +251,6 @@ def _server_extensions(core: NodeCore, features: Features) -> ServerExtensions:
             identity,
             web,
             MirrorService(core, guard.guard),
+            *servers.services,
         ],
     )

@@ -24,6 +24,7 @@ DEFAULT_PORT = 4747
 DEFAULT_INDEX_FILE = Path(__file__).with_name("default-index.txt")
 """Written by `make release INDEX=…`: the published index that a new installation follows."""
 ENVIRONMENT_PREFIX = "DPIP_"
+_driver: str | None = None
 SECRETS = frozenset({"cluster_secret", "database_url", "team"})
 """Settings that hold a password or a token. URLs may contain one too."""
 PUBLIC_HOSTS = (
@@ -432,6 +433,20 @@ def load(
 def saved(home: Path) -> Settings:
     """Return the settings of a home without those of the environment. Raises UsageError."""
     return load({"home": home}, environ={})
+
+
+def register_driver(module: str) -> None:
+    """Name the module that handles `database_url`: a `Driver` of `store/state/shared_database.py`.
+
+    Each entry point of a process calls this. The module is imported only for a home that needs it.
+    """
+    global _driver  # noqa: PLW0603 - it holds for the whole process
+    _driver = module
+
+
+def registered_driver() -> str | None:
+    """Return the name that `register_driver` has got."""
+    return _driver
 
 
 def has_database(home: Path) -> bool:

@@ -19,12 +19,8 @@ pytestmark = pytest.mark.process
 BARE_NODE = """
 import sys
 
-import pkgutil
-import dpip.features
-
-names = {module.name for module in pkgutil.iter_modules(dpip.features.__path__)} - {"servers"}
-for name in ("dpip.compose", *(f"dpip.features.{name}" for name in names)):
-    sys.modules[name] = None  # importing it fails
+sys.modules["dpip.features"] = sys.modules["dpip.compose"] = None  # importing them fails
+sys.modules["psycopg"] = None
 
 from dpip import settings
 from dpip.node.admin.settings import Launch
@@ -105,3 +101,12 @@ def test_a_private_name_stays_private_without_its_feature(tmp_path: Path) -> Non
         command = pip_install("lamp", url, tmp_path / "target")
         assert subprocess.run([*command, "--no-input"], check=False).returncode == 1
         assert not [request for request in index.requests if "lamp" in str(request)]
+
+
+def test_the_home_of_one_of_several_servers_is_refused_without_that_feature(tmp_path: Path) -> None:
+    (tmp_path / "config.toml").write_text('database_url = "postgresql://127.0.0.1:1/team"\n')
+    command = [sys.executable, "-c", BARE_NODE, str(tmp_path), "http://127.0.0.1:1/simple/"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert done.returncode
+    assert "built without that feature" in done.stderr
+    assert not (tmp_path / "state.db").exists()

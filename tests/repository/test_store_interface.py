@@ -4,7 +4,7 @@ import tomllib
 
 from tests.lib.programs import ROOT
 
-MOST = 68
+MOST = 65
 """Lower it with the list. For a new need, extend a module that is listed."""
 
 

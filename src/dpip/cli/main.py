@@ -206,6 +206,7 @@ def _dispatch(argv: list[str], table: CommandTable) -> int:
         return 0
     if table.print_cached_result(argv):
         return 0
+    table.register_driver()
     if argv[0] not in table.COMMANDS or _is_for_pip(argv):
         from dpip.base.errors import UsageError
         from dpip.cli.commands import pip

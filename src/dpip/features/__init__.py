@@ -3,3 +3,6 @@
 The core and the libraries import none of them. Only `compose.py`, the table of commands and the
 Python API name them.
 """
+
+DATABASE_DRIVER = "dpip.features.servers.driver"
+"""What each entry point passes to `settings.register_driver`."""

@@ -32,9 +32,9 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.cache.upstream_index import NodeUpstream
-    from dpip.features.servers.postgres.servers import ListedServer
     from dpip.ipc import answers
     from dpip.ipc.process import RunningNode
+    from dpip.store.state.listed_server import ListedServer
 
 TIMEOUT = 60.0
 """Seconds to wait for an answer. `who-has` waits for the members of a team."""
@@ -119,9 +119,9 @@ class RepeatableStream(AdminStream[T_co]):
 def _decode_servers(value: object) -> list[ListedServer]:
     import msgspec  # noqa: PLC0415 - slow, rarely needed
 
-    from dpip.features.servers.postgres import servers  # noqa: PLC0415 - the same
+    from dpip.store.state import listed_server  # noqa: PLC0415 - the same
 
-    return msgspec.convert(value, list[servers.ListedServer])
+    return msgspec.convert(value, list[listed_server.ListedServer])
 
 
 LAUNCH: AdminQuery[answers.LaunchJson | None] = AdminQuery("launch")

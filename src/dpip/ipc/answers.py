@@ -124,6 +124,7 @@ class ServiceHealth(TypedDict, total=False):
 
     peers: int
     files_from_peers: int
+    state: str
 
 
 class Health(ServiceHealth):
@@ -138,7 +139,6 @@ class Health(ServiceHealth):
     readers_only: NotRequired[bool]
     upstream: NotRequired[str]
     https: NotRequired[str]
-    state: NotRequired[str]
 
 
 class Readiness(TypedDict):

@@ -21,7 +21,6 @@ from typing import TYPE_CHECKING
 
 from dpip.base.handlers.fair_shares import ResponseBudget
 from dpip.base.handlers.requests import GET
-from dpip.features.servers.database_follower import DatabaseFollower
 from dpip.ipc.admin import (
     CATCH_UP,
     CHECK_FINDINGS,
@@ -38,7 +37,6 @@ from dpip.ipc.admin import (
     RELOAD,
     RELOAD_SETTINGS,
     REPOSITORY,
-    SERVERS,
     SETTLE_PAGES,
     STOP,
     STORE_FROM_PIP_CACHE,
@@ -68,7 +66,6 @@ from dpip.node.routing import AND_BELOW, router
 from dpip.node.shared_state.shared_home import SharedHome
 from dpip.simple.server import redirect_to_root
 from dpip.store.route_changes import remove_route, set_route
-from dpip.store.team_config import change_followed_indexes, set_team_setting
 
 if TYPE_CHECKING:
     from starlette.requests import Request
@@ -102,19 +99,12 @@ class NodeApplication:
             **extensions.live_settings,
         }
         self._settings = LiveSettings(core.settings, launch, appliers)
-        # Other machines may change the rules, through a shared data directory or through the
-        # database of a team. These two objects notice that, and call `_reload`.
-        self.shared_home = SharedHome(core, self._settings, self._reload)
-        database = core.stored.state.database
-        self.follower = DatabaseFollower(core, database, self._reload) if database else None
-        # These checks refuse all pages and files while the node's rules may be incomplete: another
-        # machine has changed the shared data directory, or this server of a team has been started
-        # without the team's database.
-        core.rule_checks.add(
-            self.shared_home.require_current,
-            core.problems.forgotten_database.refuse_packages,
-            *extensions.before_packages,
-        )
+        for service in extensions.services:
+            core.after_reload(service.reload)
+        # Other machines that share the data directory may change the rules. This notices that.
+        self.shared_home = SharedHome(core, self._settings, core.reload)
+        # These checks refuse all pages and files while the node's rules may be incomplete.
+        core.rule_checks.add(self.shared_home.require_current, *extensions.before_packages)
         self._policy = policy = Policy(
             core.access,
             core.owner,
@@ -201,13 +191,6 @@ class NodeApplication:
             shares_packages=not self._core.index.is_restricted(),
         )
 
-    async def _reload(self) -> None:
-        """Apply what another process has changed in `state.db`, the database with the rules."""
-        await asyncio.to_thread(self._core.defaults.reload_public_hosts)
-        await self._core.changes.reload_rules()
-        for service in self._extensions.services:
-            await service.reload()
-
     def _admin_endpoint(self) -> Endpoint:
         """Build the handler of `/admin/{name}`. `ipc/admin.py` defines the operations' names."""
         core, extensions = self._core, self._extensions
@@ -239,10 +222,9 @@ class NodeApplication:
             STORE_USE.handled_by(lambda: asyncio.to_thread(core.maintenance.use)),
             STRANGER_ACCESS.handled_by(self._stranger_access),
             LOSSES.handled_by(core.losses.check),
-            SERVERS.handled_by(lambda: asyncio.to_thread(core.stored.state.listed_servers)),
             RELOAD_SETTINGS.handled_by(live_settings.reload_settings),
             STOP.handled_by(stop),
-            RELOAD.handled_by(self._reload),
+            RELOAD.handled_by(core.reload),
             CHECK_FINDINGS.handled_by(core.losses.check_findings),
             SETTLE_PAGES.handled_by(core.pages.writes.settle),
             CATCH_UP.handled_by(self.shared_home.catch_up),
@@ -252,8 +234,6 @@ class NodeApplication:
             # Each of these functions changes `state.db`. `operation` reloads the rules after it.
             core.changes.operation(set_route),
             core.changes.operation(remove_route),
-            core.changes.operation(set_team_setting),
-            core.changes.operation(change_followed_indexes),
             *extensions.admin_handlers,
         ]
         return partial(answer_admin, {handler.name: handler for handler in admin_handlers})
@@ -271,13 +251,13 @@ class NodeApplication:
             #    the lock of its home ends here.
             # 2. The access control checks its Host header, and whether another web site sent it.
             # 3. The budget limits the memory of large responses that wait for their clients.
-            # 4. On a team's server, the follower applies the changes in the team's database.
+            # 4. Features add theirs. One of several servers applies the changes of the others.
             # 5. The policy answers 401 if the request has credentials that are not valid.
             # 6. Features add to the error for an outage what they know of its cause.
             handler = partial(explaining_outages, self._extensions.explainers, handler)
             handler = policy.with_valid_credentials(handler, self.routes)
-            if self.follower is not None:
-                handler = self.follower.around(handler)
+            for wrap in self._extensions.middleware:
+                handler = wrap(handler)
             handler = partial(budget.answer, handler)
             handler = partial(access_control.answer, handler)
             handler = partial(self._answer_if_home_is_ours, handler)

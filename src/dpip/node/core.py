@@ -11,7 +11,7 @@ from dpip.cache.files.downloads import Downloader
 from dpip.cache.files.files import Files
 from dpip.cache.files.provenance import ProvenanceStore
 from dpip.cache.files.sources import BucketSource, OriginSource
-from dpip.features.servers.team_sessions import owner_of
+from dpip.ipc.owner import Owner
 from dpip.ipfs.disk import SharedArchiveStore, packs_size
 from dpip.node.access.private_packages import PackageAccess
 from dpip.node.access.rule_checks import RuleChecks
@@ -27,6 +27,8 @@ from dpip.simple.routing import TEAM
 from dpip.store.archives.content_store import ipfs_errors
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
     from dpip.cache.files.sources import BlobSource
     from dpip.node.extensions import CacheExtensions
     from dpip.node.foundation import Foundation
@@ -56,8 +58,9 @@ class NodeCore:
         """Once it is set, the servers end, and so must responses that would go on for ever."""
         self.restarts = False
         """Whether the node is to be built again once it has stopped."""
+        self._reload_listeners: list[Callable[[], Awaitable[None]]] = []
         self.rule_checks = RuleChecks()
-        self.owner = owner_of(settings.home, stored.state)
+        self.owner = extensions.owner or Owner(settings.home)
         self.certificate = ServerCertificate(*settings.tls_files) if settings.tls_files else None
         self.serves_https = False
         """Whether the port for HTTPS listens."""
@@ -78,6 +81,7 @@ class NodeCore:
             index,
             rules=self.rules,
             copies=extensions.page_copies,
+            in_outage=extensions.page_in_outage,
             filters=extensions.page_filters,
             peers=extensions.peers,
             remote_files=extensions.remote_files,
@@ -130,6 +134,17 @@ class NodeCore:
     async def _locate_upload(self, sha256: str) -> None:
         if self.index.private_files.is_private(sha256):
             await self.losses.require_intact(sha256)
+
+    def after_reload(self, listener: Callable[[], Awaitable[None]]) -> None:
+        """Have a function awaited at the end of each `reload`."""
+        self._reload_listeners.append(listener)
+
+    async def reload(self) -> None:
+        """Apply what another process has changed in `state.db`, the database with the rules."""
+        await asyncio.to_thread(self.defaults.reload_public_hosts)
+        await self.changes.reload_rules()
+        for listener in self._reload_listeners:
+            await listener()
 
     async def end_command(self, since: float) -> list[str]:
         """Store the files that a command has got; return what was not stored since its start.

@@ -20,11 +20,13 @@ from dpip.node.interfaces.rules import ReleaseRules
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Mapping, Sequence
 
+    from dpip.base.handlers.responses import Handler
     from dpip.cache.files.metadata_files import MetadataPeers
     from dpip.cache.files.sources import BlobSource
     from dpip.cache.pages.nearest import PageCopies
     from dpip.cache.protocols import FileCopies
     from dpip.ipc.admin import AdminHandler
+    from dpip.ipc.owner import Owner
     from dpip.ipfs import Blockstore
     from dpip.node.access.policy import Route
     from dpip.node.access.tokens import TokenSource
@@ -33,7 +35,7 @@ if TYPE_CHECKING:
     from dpip.node.interfaces.explainer import Explainer
     from dpip.node.interfaces.service import Service
     from dpip.settings import Settings
-    from dpip.simple.page import PageFilter
+    from dpip.simple.page import PageFilter, PageResponse
 
     LiveSettings = Mapping[tuple[str, ...], Callable[[Settings], None]]
     """Names of settings that need no restart, with the function that applies them."""
@@ -46,6 +48,8 @@ class CacheExtensions:
     # Pages
     page_copies: Sequence[PageCopies] = ()
     """Other caches of upstream's pages, such as a team server. They are asked before upstream."""
+    page_in_outage: Callable[[str], Awaitable[PageResponse | None]] | None = None
+    """Returns a project's page from elsewhere, such as a team's bucket, if upstream has failed."""
     page_filters: Sequence[PageFilter] = ()
     """Filters that add files to a page or remove some before it is served. They run in order."""
 
@@ -70,6 +74,8 @@ class CacheExtensions:
     """Decides which releases are refused, such as blocked ones. The default allows all."""
     tokens: Sequence[TokenSource] = ()
     """The issuers of access tokens. They are asked in order whether a client's token is valid."""
+    owner: Owner | None = None
+    """Makes and checks the owner's credentials. By default, they are valid on this node only."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -78,6 +84,8 @@ class ServerExtensions:
 
     # HTTP
     routes: Sequence[Route] = ()
+    middleware: Sequence[Callable[[Handler], Handler]] = ()
+    """Wrappers around every handler. They run before the credentials of a request are checked."""
     owner_choices: Callable[[], OwnerChoices] = OwnerChoices
     """Reports what the owner has set up, such as peers or a published index. That decides which
     routes anonymous clients may use (`access/public_services.py`).

@@ -5,22 +5,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import socket
 import time
 from functools import partial
 from math import inf
 from typing import TYPE_CHECKING
-from urllib.parse import urlsplit
 
-from dpip.archives import RemoteStoreError
 from dpip.base.errors import DpipError
-from dpip.features.servers.database_follower import (
-    COPY_CHECK_INTERVAL,
-    FOLLOW_INTERVAL,
-    SHARING_INTERVAL,
-    WATERMARK_INTERVAL,
-)
-from dpip.features.servers.postgres.servers import id_of_home
 from dpip.home import renew_times
 from dpip.node.admin.settings import Launch
 from dpip.node.application import NodeApplication
@@ -32,7 +22,6 @@ from dpip.node.http.connection import MAX_TLS_STRANGERS
 from dpip.node.maintenance.schedule import MAINTENANCE_INTERVAL
 from dpip.node.monitoring.logs import write_repeats
 from dpip.store.archives.content_store import ipfs_errors
-from dpip.store.checks.problems import Problem
 from dpip.store.checks.rebuild import compute_missing_cids
 from dpip.store.kept_pages import KeptPages
 from dpip.store.state.rules_in_force import mark_for_shells
@@ -72,9 +61,6 @@ class Node:
 
     def prepare(self, url: str) -> None:
         """Tell the features at which `url` the node listens, before anybody else learns that."""
-        if (database := self.stored.state.database) is not None:
-            name = f"{socket.gethostname()}:{urlsplit(url).port}"
-            database.describe_server(name=name, home_id=id_of_home(self.stored.home))
         for service in self._services:
             service.prepare(url)
 
@@ -105,15 +91,6 @@ class Node:
         start("traffic statistics", self._save_traffic, every=SAVE_INTERVAL)
         start("kept pages", self._keep_pages, every=SAVE_INTERVAL)
         start("self-check", self._check_self, every=CHECK_INTERVAL)
-        if self._http.follower is not None:
-            start("changes of other servers", self._http.follower.follow, every=FOLLOW_INTERVAL)
-            start("watermark", self._http.follower.confirm_changes, every=WATERMARK_INTERVAL)
-            start("check of the copy", self._http.follower.check_copy, every=COPY_CHECK_INTERVAL)
-            start("marker", self._http.follower.update_marker, every=BUCKET_INTERVAL)
-            start("first pins", self._http.follower.pins.fetch)
-            start("pins of the team", self._http.follower.pins.fetch, every=SHARING_INTERVAL)
-            start("pins of this server", self._http.follower.pins.share_new, every=RELOAD_INTERVAL)
-            start("pages in the bucket", self._save_page_entries, every=SHARING_INTERVAL)
         if self.settings.archive_url:
             start("check of the bucket", self.core.problems.check_bucket, every=BUCKET_INTERVAL)
         if not self.settings.offline:
@@ -126,11 +103,8 @@ class Node:
             async with self._serving_https:
                 pass
         await self.supervisor.stop()
-        if self._http.follower is not None:
-            await self._http.follower.aclose()
         await self.pages.aclose()
         await self.core.downloader.close()
-        await self._save_page_entries()
         await self._keep_pages()
         await self._save_traffic()
         with contextlib.suppress(DpipError):
@@ -219,20 +193,6 @@ class Node:
             except DpipError as error:
                 # The earlier copy stays, and the next write to the catalog leads here again.
                 log.warning("cannot save the pages of pinned files: %s", error.message)
-
-    async def _save_page_entries(self) -> None:
-        """Let the other servers of the team find this one's files during an outage of upstream."""
-        # While the bucket is down, that is the problem to report. The changes wait in the catalog.
-        if self.pages.in_bucket is None or self.core.problems.is_bucket_down:
-            return
-        problem = None
-        try:
-            await self.pages.in_bucket.save()
-        except (DpipError, RemoteStoreError) as error:
-            message = "New packages will be missing on the other servers during an outage."
-            hint = "check that the credentials may write to the prefix pages/ in the bucket"
-            problem = Problem("store", message, hint, f"({error})", is_degraded=True)
-        self.core.problems.note("saving page entries", problem)
 
     async def _save_traffic(self) -> None:
         if self.core.traffic.has_changed:

@@ -9,7 +9,8 @@ Losing `cache.db` must allow nothing that was refused before (docs/design.md#sta
 quarantines are a part of the state (`quarantine.py`), and so are the pages of pinned and prefetched
 files (`kept_pages.py`). `failures.py` notes what could not be stored.
 
-For a team with several servers, `team_config.py` reads their common settings.
+For a team with several servers, `state/shared_database.py` says what the store needs from
+`features/servers/`, and `team_config.py` reads their common settings.
 
 import-contracts.toml lists the modules that other packages may import.
 """

@@ -106,7 +106,7 @@ class BucketArchives:
         copies: BucketCopies | None = None,
     ) -> None:
         """Raises InvalidArgument for an invalid URL. Does not use the network."""
-        self._copies = copies
+        self.copies = copies
         self._bucket = connect(url, timeout)
         self._uploads = connect(url, UPLOAD_TIMEOUT)
         self._url = url.partition("?")[0].rstrip("/")
@@ -233,8 +233,8 @@ class BucketArchives:
 
     def catch_up(self, stop: Callable[[], bool]) -> None:
         """Upload the archives on the local disk, then do what is pending. Raises OSError."""
-        if self._copies is not None and not stop():
-            self._copies.clear()  # The maintenance that calls this has added their archives.
+        if self.copies is not None and not stop():
+            self.copies.clear()  # The maintenance that calls this has added their archives.
         for archive in self._local:
             if stop():
                 return
@@ -262,8 +262,8 @@ class BucketArchives:
         size = source.stat().st_size
         with self._errors(may_be_missing=False):
             etag = self._uploads.put(f"{sha256}/archive", source, max_concurrency=4)["e_tag"]
-        if self._copies is not None:
-            self._copies.link(source, sha256, size)
+        if self.copies is not None:
+            self.copies.link(source, sha256, size)
         stored = self._add_entry(
             sha256, ListEntry(filename=filename, size=size, modified=time.time(), etag=etag)
         )
@@ -320,7 +320,7 @@ class BucketArchives:
             size, etag = response.meta["size"], response.meta["e_tag"]
         # Anybody with access to the bucket can put a huge object there. It is not downloaded.
         pieces = map(bytes, response.stream(MIN_READ)) if size <= max_size else iter(())
-        keeping = self._copies.collecting(sha256, size) if self._copies else nullcontext(None)
+        keeping = self.copies.collecting(sha256, size) if self.copies else nullcontext(None)
         with keeping as keep:
             with self._errors():
                 for data in pieces:
@@ -340,13 +340,13 @@ class BucketArchives:
         Otherwise a lost or replaced object would go unnoticed, and nobody would store it again.
         """
         entry = self._entry(sha256)
-        if self._copies is None or entry is None:
+        if self.copies is None or entry is None:
             return None
         if entry.etag == UNVERIFIED:
             # The first read would hash the object anyway. That leaves a copy.
             self._request(sha256, 0, 1)
             entry = self._entry(sha256) or entry
-        if (copy := self._copies.open(sha256)) is None:
+        if (copy := self.copies.open(sha256)) is None:
             return None
         with ExitStack() as on_failure, suppress(FileNotFoundError):
             on_failure.callback(copy.close)

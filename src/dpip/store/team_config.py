@@ -13,9 +13,9 @@ import json
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import UsageError
-from dpip.features.servers.postgres.model import WrongDatabase
 from dpip.home import Home
 from dpip.settings import OF_THE_TEAM, Settings, coerce, has_database
+from dpip.store.state.shared_database import WrongDatabase
 from dpip.store.state.sql import upsert_into
 from dpip.store.state.state import State
 
@@ -105,3 +105,8 @@ def write_file(database: SqlConnection, path: Path, content: bytes) -> None:
     """Store a file under its path in a home."""
     row = (path.as_posix(), hashlib.sha256(content).hexdigest(), content)
     database.execute(upsert_into("team_files", "path", "sha256", "content"), row)
+
+
+def team_id_of(key: bytes) -> str:
+    """Return the ID of the team whose private key is in a PEM file with this content."""
+    return hashlib.sha256(key).hexdigest()

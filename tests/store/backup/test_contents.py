@@ -218,7 +218,8 @@ def test_a_backup_of_packages_has_them_all_but_no_key_or_setting(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     of_team = {Home.node_key: b"of the team"}
-    monkeypatch.setattr("dpip.features.servers.backup.as_single_server", lambda *_: of_team)
+    monkeypatch.setattr("dpip.features.servers.driver.as_single_server", lambda *_: of_team)
+    monkeypatch.setattr(writing, "_is_from_database", returning(True))
     home = add_uploads(home_with(tmp_path, Home.node_key, Home.packs / "pack"), ACME)
     add_to_cache(home, LAMP)
     names = {Path(name).name for name in backup(home, tmp_path / "a.tar", packages_only=True).files}

@@ -17,7 +17,6 @@ from dpip.archives import StoredArchive
 from dpip.features.private.recovery import recover, reserve_unlisted_names
 from dpip.features.servers.forgotten_database import ForgottenDatabase
 from dpip.features.servers.postgres import watermarks
-from dpip.features.servers.postgres.model import WrongDatabase
 from dpip.features.servers.team_bucket import TeamBucket
 from dpip.home import Home
 from dpip.settings import Settings
@@ -26,6 +25,7 @@ from dpip.store.archives.content_store import open_uploads
 from dpip.store.archives.uploads import UploadStore
 from dpip.store.state.notes import Note, Notes
 from dpip.store.state.routing_table import routes_at
+from dpip.store.state.shared_database import WrongDatabase
 from dpip.store.state.state import State, StateLost
 
 

@@ -28,8 +28,8 @@ from dpip.store.state.state import State
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from dpip.features.servers.postgres.servers import ListedServer
     from dpip.settings import Settings
+    from dpip.store.state.listed_server import ListedServer
 
 _WARNED_OF_RULES = "warned of mirror rules"
 """Key in the catalog for the hash of the mirror's rules that the last warning was about."""

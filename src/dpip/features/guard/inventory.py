@@ -7,7 +7,7 @@ import os
 import socket
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 import msgspec
 from packaging.tags import parse_tag
@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     from dpip.features.guard.copies.copies import Copy
     from dpip.features.guard.policy.catalogs import GuardsByIndex
     from dpip.features.guard.policy.policy import Guard
-    from dpip.features.servers.team_downloads import TeamDownloads
     from dpip.settings import Settings
 
 _CLOCK_SLACK = 0.1
@@ -113,14 +112,21 @@ def state_of(copies: Collection[Holding]) -> NodeState:
     return "gone" if any(copy.kind == "removed" for copy in copies) else "stored"
 
 
-class Inventory:
-    """Knows what is stored, installed and downloaded. Methods block, so call them in a thread.
+class SharedDownloads(Protocol):
+    """The downloads from all servers of a team that has several."""
 
-    `of_team` has the downloads from all servers of a team that has several.
-    """
+    def add(self, downloads: Mapping[tuple[str, str], float]) -> None:
+        """Store the times of downloads by (file key, client)."""
+
+    def of(self, wanted: Subject) -> list[tuple[Subject, str, float]]:
+        """Return release, client and time of each download."""
+
+
+class Inventory:
+    """Knows what is stored, installed and downloaded. Methods block, so call them in a thread."""
 
     def __init__(
-        self, guards: GuardsByIndex, settings: Settings, of_team: TeamDownloads | None
+        self, guards: GuardsByIndex, settings: Settings, of_team: SharedDownloads | None
     ) -> None:
         self._guards = guards
         self._settings = settings

@@ -58,7 +58,6 @@ from dpip.features.guard.rules import (
     issuer_name,
     short_line,
 )
-from dpip.features.servers.team_downloads import TeamDownloads
 from dpip.node.for_commands.page_explanation import explain_page
 from dpip.node.interfaces.explainer import Explainer, Refusal
 from dpip.node.interfaces.service import Service
@@ -72,6 +71,7 @@ if TYPE_CHECKING:
     from prometheus_client import Metric
 
     from dpip.features.guard.copies.copies import Judgement, Suspects
+    from dpip.features.guard.inventory import SharedDownloads
     from dpip.features.guard.rules import Notice
     from dpip.features.guard.serving.release_rules import GuardRules
     from dpip.features.peers.koi_node import KoiConnection
@@ -93,7 +93,13 @@ class GuardService(Service, Explainer):
     In the operations of the admin API, a subject is text, as in `dpip block`.
     """
 
-    def __init__(self, core: NodeCore, rules: GuardRules, koi: KoiConnection) -> None:
+    def __init__(
+        self,
+        core: NodeCore,
+        rules: GuardRules,
+        koi: KoiConnection,
+        shared_downloads: SharedDownloads | None,
+    ) -> None:
         self._core = core
         self._koi = koi
         self._reviewing, self._publishing = asyncio.Lock(), asyncio.Lock()
@@ -109,8 +115,7 @@ class GuardService(Service, Explainer):
         self.guard = rules.guards.main
         self.policy = self.guard.policy
         self.events = SignedRuleEvents(self.policy, self.is_private)
-        of_team = TeamDownloads(core.stored) if core.stored.state.is_in_postgres else None
-        self.inventory = Inventory(self.guards, core.settings, of_team)
+        self.inventory = Inventory(self.guards, core.settings, shared_downloads)
         self.alarm_monitor = AlarmMonitor(self.guards, self.inventory)
         core.changes.after_reloading(self._spread_rules)
         self._sweeper = UvSweeper(self.guards, core)

@@ -13,30 +13,25 @@ from pathlib import Path
 
 from dpip.base.files import toml
 from dpip.base.system.databases import columns
-from dpip.features.servers.postgres.model import DatabaseUnavailable
 from dpip.home import Home
 from dpip.settings import OF_THE_TEAM
+from dpip.store.state.shared_database import DatabaseUnavailable
 from dpip.store.state.sql import insert_into
 from dpip.store.state.state import State
 from dpip.store.state.tables import OnServers, on_servers
-
-OF_THIS_SERVER = (Home.koi, Home.bucket_lists, Home.uploads / "buckets")
-"""Its identity as a peer, and its claims in the bucket. A restored copy must have neither."""
 
 
 def as_single_server(home: Home, copy_of_state: Path) -> dict[Path, bytes]:
     """Make a copy of a cached state stand alone, and return the files that go with it.
 
-    Those are by their path in a home. There are none if the home is a single server anyway.
-    Raises sqlite3.Error and the errors of `State`.
+    Those are by their path in a home. Raises sqlite3.Error and the errors of `State`.
     """
     with closing(sqlite3.connect(copy_of_state)) as copy, copy:
-        if not copy.execute("DELETE FROM cached_database").rowcount:
-            return {}
+        copy.execute("DELETE FROM cached_database")
         rows = copy.execute("SELECT path, content FROM team_files").fetchall()
         files = {Path(path): bytes(content) for path, content in rows}
         config = toml.read_document(home.config)
-        # `team_config.py` says why a server may still have followed indexes of its own.
+        # `store/team_config.py` says why a server may still have followed indexes of its own.
         for name in {"database_url", "archive_url", *OF_THE_TEAM} - {"followed_indexes"}:
             config.pop(name, None)
         for name, value in copy.execute("SELECT name, value FROM team_settings").fetchall():

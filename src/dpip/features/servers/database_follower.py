@@ -1,8 +1,8 @@
 """One of several servers of a team: it applies what the others have changed in their database.
 
-`postgres/__init__.py` explains why no request misses a change that was acknowledged
-before it. During an outage, a server goes on with the rules that it has. But one that has not
-reached the database since its start serves nothing, because its cache may be empty or months old.
+`postgres/__init__.py` explains why no request misses a change that was acknowledged before it.
+During an outage, a server goes on with the rules that it has. But one that has not reached the
+database since its start serves nothing, because its cache may be empty or months old.
 """
 
 from __future__ import annotations
@@ -16,19 +16,14 @@ from math import inf
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.features.servers.postgres.model import (
-    LEASE,
-    DatabaseBehind,
-    DatabaseUnavailable,
-    Position,
-)
+from dpip.features.servers.pin_follower import PinFollower
+from dpip.features.servers.postgres.model import DatabaseBehind, Position
 from dpip.settings import OF_THE_TEAM, Settings
 from dpip.store.checks.problems import Problem
+from dpip.store.state.shared_database import LEASE, DatabaseUnavailable
 from dpip.store.team_config import with_team_settings
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-
     from starlette.requests import Request
     from starlette.responses import Response
 
@@ -54,15 +49,12 @@ _ABOUT_THE_SERVER = frozenset({"healthz", "readyz", "metrics", "proof"})
 
 
 class DatabaseFollower:
-    """Keeps a node's rules current. `reload` applies what `state.db` has."""
+    """Keeps a node's rules current."""
 
-    def __init__(
-        self, core: NodeCore, database: TeamDatabase, reload: Callable[[], Awaitable[None]]
-    ) -> None:
+    def __init__(self, core: NodeCore, database: TeamDatabase) -> None:
         self._core = core
         self._state = core.stored.state
         self._database = database
-        self._reload = reload
         # All requests wait for this thread, so it must not queue behind slow work of others.
         self._thread = ThreadPoolExecutor(1, "database")
         # Likewise, the writers on all servers wait for this one.
@@ -75,8 +67,6 @@ class DatabaseFollower:
         self._applied: object = None
         self._applied_position = Position()
         self._applying = asyncio.Lock()
-        from dpip.features.servers.pin_follower import PinFollower  # noqa: PLC0415 - obstore is optional
-
         self.pins = PinFollower(core, database)
 
     def around(self, handler: Handler) -> Handler:
@@ -205,7 +195,7 @@ class DatabaseFollower:
                 return
             uploaded = await asyncio.to_thread(self._state.uploaded_hashes)
             self._core.index.private_files.add(uploaded)
-            await self._reload()
+            await self._core.reload()
             if self._applied is None:
                 self._warn_of_ignored_settings()
             self._applied = version

@@ -10,9 +10,10 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from dpip.archives import RemoteStoreError
-from dpip.features.servers.postgres.model import WrongDatabase, team_id_of
 from dpip.home import Home
-from dpip.store.archives.content_store import open_team_bucket
+from dpip.store.checks.problems import Problem
+from dpip.store.state.shared_database import WrongDatabase
+from dpip.store.team_config import team_id_of
 
 if TYPE_CHECKING:
     from dpip.settings import Settings
@@ -31,6 +32,8 @@ class ForgottenDatabase:
         self._is_forgotten = False
         has_rules_from_elsewhere = settings.database_url or settings.team or self._home.is_secondary
         if settings.archive_url and not has_rules_from_elsewhere:
+            from dpip.features.servers.team_bucket import open_team_bucket  # noqa: PLC0415 - obstore is optional
+
             timeouts = settings.timeouts._replace(object_store=TIMEOUT)
             self._bucket = open_team_bucket(settings._replace(timeouts=timeouts))
         self.check()
@@ -52,6 +55,13 @@ class ForgottenDatabase:
             hint="set it as on the team's other servers. A node that is not one of them needs"
             " `dpip join`, or another prefix in archive_url",
         )
+
+    def problem(self) -> Problem | None:
+        """Return the `error` as a problem of the node."""
+        if (error := self.error()) is None:
+            return None
+        message = "This server lacks the team's database, and serves no packages."
+        return Problem("database", message, error.hint, error.message)
 
     async def refuse_packages(self) -> None:
         """Raise WrongDatabase if the last check has found a team."""

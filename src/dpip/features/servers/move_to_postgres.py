@@ -29,23 +29,21 @@ from dpip.features.servers.postgres.database import (
     read_position,
     write_cached_position,
 )
-from dpip.features.servers.postgres.model import (
-    DatabaseUnavailable,
-    WrongDatabase,
-    bucket_location,
-    team_id_of,
-)
+from dpip.features.servers.postgres.model import bucket_location
+from dpip.features.servers.team_bucket import open_team_bucket
 from dpip.home import Home, disk_errors
 from dpip.settings import OF_THE_TEAM, Settings, default_index, saved
 from dpip.store import team_config
-from dpip.store.archives.content_store import ipfs_errors, open_team_bucket, open_uploads_at
+from dpip.store.archives.content_store import ipfs_errors, open_uploads_at
 from dpip.store.archives.uploads import ObjectStoreUnavailable
 from dpip.store.checks.home_check import check_home
 from dpip.store.state import restores
 from dpip.store.state.schema import FORMAT
+from dpip.store.state.shared_database import DatabaseUnavailable, WrongDatabase
 from dpip.store.state.sql import insert_into
 from dpip.store.state.state import LostUpload, State, StateLost
 from dpip.store.state.tables import OnServers, on_servers
+from dpip.store.team_config import team_id_of
 from koinode.errors import UnreadableKey
 from koinode.signing import PrivateKey
 
@@ -185,7 +183,7 @@ def _save_settings(settings: Settings) -> None:
     moved = set(OF_THE_TEAM) - {"name"}
     with closing(State(settings.home, without_database=True)) as state:
         if "followed_indexes" not in team_config.saved_settings(state):
-            # A server keeps its own list until the team has one; `team_config.py` says why.
+            # A server keeps its own list until the team has one: see `store/team_config.py`.
             moved.remove("followed_indexes")
     for name in moved:
         document.pop(name, None)

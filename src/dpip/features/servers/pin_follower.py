@@ -1,8 +1,8 @@
 """One of several servers of a team: it fetches the team's pins and snapshots, and shares its own.
 
-`team_pins.py` does the work. A new server serves nothing until it has tried to fetch
-all of them: without a snapshot, it would tell members that its packages do not exist. Later pins
-are fetched in the background, while the command that has made them waits (`commands/pins.py`).
+`team_pins.py` does the work. A new server serves nothing until it has tried to fetch all of them:
+without a snapshot, it would tell members that its packages do not exist. Later pins are fetched in
+the background, while the command that has made them waits (`pin_commands.py`).
 """
 
 from __future__ import annotations
@@ -12,9 +12,9 @@ import time
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DpipError
-from dpip.features.servers.postgres.model import DatabaseUnavailable
 from dpip.features.servers.team_pins import TeamPins, read_pins
 from dpip.store.checks.problems import Problem
+from dpip.store.state.shared_database import DatabaseUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence

@@ -14,16 +14,13 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from dpip.features.guard.inventory import Holding
-from dpip.features.servers.postgres.model import DatabaseUnavailable
 from dpip.features.team.members import MAX_AGE, PATIENCE, Contact, CopiesQuery, Members
 from dpip.features.team.protocol import MemberReport
 from dpip.store.state.notes import Note, Notes
+from dpip.store.state.shared_database import DatabaseUnavailable
 
 if TYPE_CHECKING:
     from dpip.store.databases import Databases
-
-EXCHANGE_INTERVAL = 0.5
-"""Seconds between exchanges in the background."""
 
 
 class SharedMembers(Members):

@@ -20,8 +20,8 @@ from typing import TYPE_CHECKING
 
 from dpip.archives import RangeReader, RemoteStoreError, check_names
 from dpip.base.errors import DpipError
-from dpip.features.servers.postgres.model import DatabaseUnavailable
-from dpip.home import disk_errors
+from dpip.home import Home, disk_errors
+from dpip.store.archives.content_store import bucket_setting_errors, uploads_url
 from dpip.store.archives.uploads import (
     CacheAndUploadsInBucket,
     NewFile,
@@ -29,6 +29,7 @@ from dpip.store.archives.uploads import (
     UploadStore,
 )
 from dpip.store.bucket import PIECE, UNVERIFIED, BucketArchives, ListEntry
+from dpip.store.state.shared_database import DatabaseUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Container, Iterator, Sequence
@@ -38,7 +39,7 @@ if TYPE_CHECKING:
     from obstore import ObjectMeta
 
     from dpip.archives import ArchiveStore, StoredArchive
-    from dpip.home import Home
+    from dpip.settings import Settings
     from dpip.store.state.state import State, UploadRecord
 
 _TEAM = "team"
@@ -261,9 +262,8 @@ class TeamUploadStore(UploadStore):
                     self._store(state, file)
             state.forget_loss(file.sha256)
         # Other changes succeed without a marker, but a restore must not make this name public.
-        database = state.database
-        if database is not None and not database.restore_detector.update():
-            raise ObjectStoreUnavailable(database.restore_detector.failure, retry_after=1)
+        if state.database is not None and (failure := state.database.update_marker()):
+            raise ObjectStoreUnavailable(failure, retry_after=1)
 
     def _store(self, state: State, file: NewFile) -> None:
         with self._bucket_errors():
@@ -283,3 +283,19 @@ class TeamUploadStore(UploadStore):
                 yield
             except RemoteStoreError as error:
                 raise ObjectStoreUnavailable(str(error.strerror), retry_after=1) from None
+
+
+def open_team_bucket(loaded: Settings) -> TeamBucket:
+    """Open the objects of the team's uploads. Raises UsageError."""
+    folder = Home(loaded.home).uploads
+    with bucket_setting_errors():
+        return TeamBucket(folder, uploads_url(loaded), loaded.timeouts.object_store)
+
+
+def open_team_uploads(loaded: Settings, cache: BucketArchives) -> TeamUploadStore:
+    """Open the team's uploads and pinned files. Raises InvalidArgument for an invalid URL."""
+    home, timeout = Home(loaded.home), loaded.timeouts.object_store
+    uploads = TeamBucket(home.uploads, uploads_url(loaded), timeout, cache.copies)
+    lists = home.uploads / "buckets" / "pins"
+    pinned = PinnedObjects(lists, uploads_url(loaded, "uploads/pins"), timeout)
+    return TeamUploadStore(home, uploads, cache, pinned)

@@ -12,9 +12,9 @@ from typing import TYPE_CHECKING
 
 from dpip.features.guard.policy.policy import MAX_REMEMBERED
 from dpip.features.guard.rules import DAY, Subject, short_line
-from dpip.features.servers.postgres.model import DatabaseUnavailable
 from dpip.simple.names import project_from_filename, version_in
 from dpip.store.state.notes import Note, Notes
+from dpip.store.state.shared_database import DatabaseUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

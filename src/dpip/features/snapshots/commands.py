@@ -37,7 +37,7 @@ from dpip.features.published.exits import NotPublic
 from dpip.features.published.following import reading
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.project_page import read_page
-from dpip.features.servers.commands import pins as team_pins
+from dpip.features.servers import pin_commands
 from dpip.features.snapshots.checks import check_private_names
 from dpip.features.snapshots.common import (
     PrivateInSnapshot,
@@ -189,7 +189,7 @@ def _use(config: Settings, args: argparse.Namespace) -> None:
         wanted = Subscription("", root=str(index.root))
         # Before the setting, so that no server follows a snapshot which it does not have yet.
         pin = import_pin(index.root, index.private_root)
-        team_pins.share(config.home, [pin], quiet=args.quiet)
+        pin_commands.share(config.home, [pin], quiet=args.quiet)
         private_root = index.private_root
         public = [each.file for each in index.public]
         imported = [*public, *(each.file for each in index.private)]

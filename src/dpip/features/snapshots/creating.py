@@ -47,7 +47,7 @@ from dpip.features.published import kubo
 from dpip.features.published.commands import following
 from dpip.features.published.exits import HomeExits
 from dpip.features.published.ipfs_content import is_car
-from dpip.features.servers.commands import pins as team_pins
+from dpip.features.servers import pin_commands
 from dpip.features.snapshots import verdicts
 from dpip.features.snapshots.across_plans import AllReleases, left_out
 from dpip.features.snapshots.common import (
@@ -265,7 +265,7 @@ def _create_car(config: Settings, args: argparse.Namespace, claim: FileClaim) ->
                     written = write_car(snapshot, file, progress.show)
                 else:
                     written = write_update(snapshot, base, file, progress.show)
-    team_pins.share(config.home, [ContentPin(snapshot.root, PIN)], quiet=args.quiet)
+    pin_commands.share(config.home, [ContentPin(snapshot.root, PIN)], quiet=args.quiet)
     kubo.update_daemon(config, f"the snapshot {snapshot.root} is stored on this node")
     summary = f"Made a snapshot of {summary_of([*public, *private])}"
     summary += f", {len(private)} private" if private else ""

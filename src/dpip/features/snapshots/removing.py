@@ -19,7 +19,7 @@ from dpip.features.private.packages import SNAPSHOT_UPLOADER, PrivatePackages
 from dpip.features.published import kubo
 from dpip.features.published.commands import following
 from dpip.features.published.indexes import Subscription
-from dpip.features.servers.commands import pins as team_pins
+from dpip.features.servers import pin_commands
 from dpip.features.snapshots.common import is_file, named_snapshot
 from dpip.features.snapshots.importing import roots_of
 from dpip.features.snapshots.snapshot import PIN
@@ -54,7 +54,7 @@ def remove_snapshot(config: Settings, args: argparse.Namespace) -> None:
 def imported_files(config: Settings) -> list[ContentPin]:
     """Return the pin of each file that is in use in a home, or on the other servers of its team."""
     with opened(config.home) as archives:
-        pins = {*archives.pins.except_automatic(), *team_pins.holding(config.home)}
+        pins = {*archives.pins.except_automatic(), *pin_commands.holding(config.home)}
     return sorted(filter(is_import_pin, pins), key=lambda pin: pin.name)
 
 
@@ -77,7 +77,7 @@ def _named_pin(argument: str, imports: Sequence[ContentPin]) -> ContentPin:
 
 def _unpin(config: Settings, pins: Collection[ContentPin]) -> bool:
     """Remove pins here and on the other servers; return whether there was any."""
-    of_team = team_pins.withdraw(config.home, pins)
+    of_team = pin_commands.withdraw(config.home, pins)
     with opened(config.home) as archives:
         own = [pin for pin in pins if archives.pins.remove(pin.cid, pin.name)]
     return bool(own or of_team)

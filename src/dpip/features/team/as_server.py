@@ -15,8 +15,6 @@ from dpip.features.guard.inventory import state_of
 from dpip.features.guard.rules import Subject
 from dpip.features.identity.server.trust import People
 from dpip.features.private.packages import PrivatePackages, format_time
-from dpip.features.servers.postgres.model import DatabaseUnavailable, WrongDatabase
-from dpip.features.servers.shared_members import EXCHANGE_INTERVAL, SharedMembers
 from dpip.features.team import protocol, recovery
 from dpip.features.team.issuer import RulesIssuer
 from dpip.features.team.members import SAVE_INTERVAL, Members
@@ -31,6 +29,7 @@ from dpip.home import Home
 from dpip.node.access.policy import Access, Route
 from dpip.store import team_config
 from dpip.store.state.restores import RESUME_HINT
+from dpip.store.state.shared_database import DatabaseUnavailable, WrongDatabase
 from koinode.errors import UnreadableKey
 from koinode.signing import PrivateKey, key_id
 
@@ -44,10 +43,14 @@ if TYPE_CHECKING:
     from dpip.features.guard.service import GuardService
     from dpip.features.identity.rules import VerifiedIdentity
     from dpip.features.identity.server.tokens import IdentityTokens
-    from dpip.features.servers.postgres.servers import ListedServer
     from dpip.features.team.answers import TeamAttention
     from dpip.features.team.denied import ReadDenied
     from dpip.node.core import NodeCore
+    from dpip.store.state.listed_server import ListedServer
+
+
+EXCHANGE_INTERVAL = 0.5
+"""Seconds between exchanges with the team's other servers."""
 
 
 class ServerWaiting(DpipError):
@@ -62,7 +65,8 @@ class ServerWaiting(DpipError):
 class ServerRole:
     """What a node does and knows as a team's server. Any node becomes one by inviting somebody.
 
-    `node_key` returns the node's key once it has started.
+    `node_key` returns the node's key once it has started. Several servers pass the `members` that
+    they share.
     """
 
     def __init__(
@@ -72,6 +76,8 @@ class ServerRole:
         identity_tokens: IdentityTokens,
         node_key: Callable[[], Awaitable[PrivateKey]],
         read_denied: ReadDenied,
+        *,
+        members: Members | None,
     ) -> None:
         self._core = core
         self._guard = guard
@@ -79,11 +85,7 @@ class ServerRole:
         self._identity_tokens = identity_tokens
         self._node_key = node_key
         self._team_key: PrivateKey | None = None
-        self.members: Members
-        if self._state.is_in_postgres:
-            self.members = SharedMembers(core.stored, core.stop)
-        else:
-            self.members = Members(core.stored.catalog, core.stop)
+        self.members = members or Members(core.stored.catalog, core.stop)
         self._issuer = RulesIssuer(core, guard, read_denied)
         core.rule_checks.add_for_restores(self._require_resumed)
         server = TeamServer(core, identity_tokens, self._issuer, self.members, self._key)

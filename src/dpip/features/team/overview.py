@@ -15,12 +15,12 @@ from dpip import __version__
 from dpip.base.units import counted, format_size
 from dpip.features.guard.policy.summary import RuleSummary  # noqa: TC001 - msgspec reads the type
 from dpip.features.identity.rules import VerifiedIdentity  # noqa: TC001 - msgspec reads the type
-from dpip.features.servers.postgres.servers import ListedServer  # noqa: TC001 - msgspec reads the type
 from dpip.features.team.answers import TeamStatus  # noqa: TC001 - msgspec reads the type
 from dpip.features.team.members import ALL_JOBS
 from dpip.features.team.protocol import MemberReport
 from dpip.features.team.recovery import Recovery  # noqa: TC001 - msgspec reads the type
 from dpip.ipc.admin import AdminQuery
+from dpip.store.state.listed_server import ListedServer  # noqa: TC001 - msgspec reads the type
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

@@ -45,6 +45,7 @@ if TYPE_CHECKING:
     from dpip.features.guard.service import GuardService
     from dpip.features.identity.server.tokens import IdentityTokens
     from dpip.features.team.denied import ReadDenied
+    from dpip.features.team.members import Members
     from dpip.node.core import NodeCore
     from dpip.node.interfaces.explainer import Refusal
     from dpip.simple.repository import UpstreamUnavailable
@@ -71,11 +72,12 @@ class TeamService(Service, Explainer):
         key: Callable[[], Awaitable[PrivateKey]],
         *,
         read_denied: ReadDenied,
+        members: Members | None = None,
     ) -> None:
         self._core = core
         self._guard = guard
         self.index = source.index
-        self.as_server = ServerRole(core, guard, identity_tokens, key, read_denied)
+        self.as_server = ServerRole(core, guard, identity_tokens, key, read_denied, members=members)
         self.as_member: MemberRole | None = None
         self.before_packages: list[Callable[[], Awaitable[None]]] = []
         """Checks that the node awaits before it serves any page or file."""

@@ -7,7 +7,6 @@ import secrets
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import UsageError
-from dpip.features.servers.postgres import servers
 from dpip.simple.routing import TEAM
 from dpip.store.state import owner_log
 from dpip.store.state.owner_log import Step
@@ -194,6 +193,4 @@ def forget_server(databases: Databases, name: str) -> None:
     gone = [each for each in named if not each.is_answering]
     if not gone:
         raise UsageError(f"the server {name} is running", hint="it leaves the list when it stops")
-    with databases.state.transaction_for_notes() as database:
-        for server in gone:
-            servers.remove(database, server.id)
+    databases.state.configured_database().remove_servers(server.id for server in gone)

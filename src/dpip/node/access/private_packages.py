@@ -28,7 +28,6 @@ from dpip.base.handlers.requests import (
 from dpip.base.system.sockets import is_other_user, is_own_user
 from dpip.cache.exits import Recipient, may_leave
 from dpip.cache.files.restricted_files import PublicBlocks, PublicCopies, ReaderBlocks
-from dpip.features.servers.postgres.model import DatabaseUnavailable
 from dpip.ipc.relay_protocol import PUBLIC_ONLY
 from dpip.ipfs import CID, RAW, inline
 from dpip.ipfs.errors import InvalidCid
@@ -48,6 +47,7 @@ from dpip.simple.repository import CredentialsRequired, FileNotFound
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.simple.server import RequestedFile
 from dpip.simple.upload import token_digest, token_from_header
+from dpip.store.state.shared_database import DatabaseUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Sequence

@@ -84,17 +84,6 @@ def check_archive_url(settings: Settings) -> None:
         raise UsageError(f"setting archive_url: {error}") from None
 
 
-def check_database_url(settings: Settings) -> None:
-    """Check the database's URL, and the files that it names."""
-    if not settings.database_url:
-        return
-    if find_spec("psycopg") is None:
-        raise missing_extra("postgres", "the setting database_url")
-    from dpip.features.servers.postgres import connections  # noqa: PLC0415 - psycopg is optional
-
-    connections.check_url(settings.database_url)
-
-
 def check_cooldown_exceptions(settings: Settings) -> None:
     """Check that each entry is a name, a pattern of names, or the URL of an index."""
     for text in settings.cooldown_exceptions:
@@ -126,7 +115,6 @@ BY_SETTING = {
     "index_url": check_index_url,
     "cluster": check_cluster,
     "archive_url": check_archive_url,
-    "database_url": check_database_url,
     "cooldown_exceptions": check_cooldown_exceptions,
     "dnslink_servers": check_dnslink_servers,
 }

@@ -3,7 +3,7 @@
 `dpip status`, `dpip doctor`, the web page, `/readyz` and the metric `dpip_problem` all show this
 list, so "ok" means that it is empty. A problem gets here in one of three ways:
 
-- A part of the node has a record of its own health, such as upstream or the database, and a method
+- A part of the node has a record of its own health, such as upstream or the disk, and a method
   below reads that. A feature passes such a method to `KnownProblems.include`.
 - It is recorded in `state.db`, because a command may have found it (`store/checks/problems.py`).
 - Whoever runs into it calls `KnownProblems.note`, and again with None when the same step succeeds.
@@ -28,9 +28,6 @@ from typing import TYPE_CHECKING
 from dpip.archives import RemoteStoreError
 from dpip.base.errors import DpipError
 from dpip.base.system.files import NO_SPACE
-from dpip.base.units import format_duration
-from dpip.features.servers.forgotten_database import ForgottenDatabase
-from dpip.features.servers.postgres.model import DatabaseIncomplete
 from dpip.ipfs.disk import SharedArchiveStore
 from dpip.simple.repository import AccessDenied
 from dpip.store.archives.uploads import ObjectStoreUnavailable
@@ -81,8 +78,7 @@ class KnownProblems:
         self._noted: dict[str, Problem] = {}
         self._included: list[Callable[[], Problem | None]] = []
         self._settings = settings
-        self._team_database = stored.state.database
-        self.forgotten_database = ForgottenDatabase(settings)
+        self._bucket_checks: list[Callable[[], None]] = []
         self._archives = stored.contents.files
         self._store_failures = stored.catalog.failures
         self._bucket: Problem | None = None
@@ -103,6 +99,10 @@ class KnownProblems:
     def include(self, problem: Callable[[], Problem | None]) -> None:
         """Also report what a function returns. It is called from any thread."""
         self._included.append(problem)
+
+    def add_bucket_check(self, check: Callable[[], None]) -> None:
+        """Have a function called in a thread whenever `check_bucket` has got an answer."""
+        self._bucket_checks.append(check)
 
     @property
     def is_bucket_down(self) -> bool:
@@ -133,9 +133,7 @@ class KnownProblems:
             *problems_of_home(self._stored.home, self._stored.state, self._losses.state_damage),
             *list(self._noted.values()),
             *(problem() for problem in self._included),
-            self._database(),
             self._bucket,
-            self._marker(),
             self._upstream(),
             self._disk,
             *self._store(),
@@ -161,7 +159,7 @@ class KnownProblems:
         is_recent = (
             time.monotonic() - self._bucket_checked_at < self._settings.timeouts.bucket_check
         )
-        if is_recent and not self._is_bucket_in_doubt():
+        if is_recent and not await asyncio.to_thread(self._is_bucket_in_doubt):
             return
         self._bucket_checked_at = time.monotonic()
         try:
@@ -173,40 +171,20 @@ class KnownProblems:
             self._bucket = Problem("bucket", message, hint, str(error.strerror), is_degraded=True)
         else:
             self._bucket = None
-            await asyncio.to_thread(self.forgotten_database.check)
+            for check in self._bucket_checks:
+                await asyncio.to_thread(check)
 
     def _is_bucket_in_doubt(self) -> bool:
         """Return whether the last check of the bucket has found a problem, or a request since."""
         archives = self._archives
         if isinstance(archives, SharedArchiveStore) and archives.is_backing_off():
             return True
-        return bool(self._bucket or self._marker() or self.forgotten_database.error())
+        return self._has_outage("bucket", "database")
 
-    def _marker(self) -> Problem | None:
-        if self._team_database is None or not (
-            failure := self._team_database.restore_detector.failure
-        ):
-            return None
-        message = "Without the bucket, a restore of the database could make private names public."
-        hint = ObjectStoreUnavailable.default_hint
-        return Problem("bucket", message, hint, failure, is_degraded=True)
-
-    def _database(self) -> Problem | None:
-        if error := self.forgotten_database.error():
-            message = "This server lacks the team's database, and serves no packages."
-            return Problem("database", message, error.hint, error.message)
-        database = self._team_database
-        if database is None or (failure := database.failure) is None:
-            return None
-        detail = f"({failure.message})"
-        if database.confirmed_at is None:
-            message = "This server has not reached the team's database yet, and serves nothing."
-            if isinstance(failure, DatabaseIncomplete):
-                message = "This server serves nothing until the team's database is restored."
-            return Problem("database", message, failure.hint, detail)
-        age = format_duration(max(0.0, time.time() - database.confirmed_at))
-        message = f"Without the database, changes are refused. The rules in force are {age} old."
-        return Problem("database", message, failure.hint, detail, is_degraded=True)
+    def _has_outage(self, *parts: str) -> bool:
+        """Return whether the bucket is down, or a feature reports a problem of one of `parts`."""
+        reported = (problem() for problem in self._included)
+        return self.is_bucket_down or any(problem and problem.part in parts for problem in reported)
 
     def _upstream(self) -> Problem | None:
         health = self._index.upstream.health
@@ -257,7 +235,7 @@ class KnownProblems:
             "; ".join(reasons).replace(home, ""),
             tuple(sorted(failing)),
             # They most likely fail because of that outage.
-            is_degraded=bool(self._bucket or self._database()),
+            is_degraded=self._has_outage("database"),
         )
 
 

@@ -35,17 +35,16 @@ from dpip.simple.server import PageWorkers, RenderedPages
 from dpip.store.catalog.file_records import OWN_INDEX
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Sequence, Set
+    from collections.abc import AsyncIterator, Awaitable, Callable, Sequence, Set
 
     from dpip.cache.pages.nearest import PageCopies
     from dpip.cache.protocols import PageFetcher
-    from dpip.features.servers.bucket_pages import BucketPages
     from dpip.node.index.index import Index
     from dpip.node.index.unlisted_files import FileNames
     from dpip.node.interfaces.rules import ReleaseRules
     from dpip.settings import Settings
     from dpip.simple.model import ProjectEntry
-    from dpip.simple.page import Page, PageFilter
+    from dpip.simple.page import Page, PageFilter, PageResponse
     from dpip.store.catalog.file_records import FileRecord
     from dpip.store.stores import Stores
 
@@ -80,6 +79,7 @@ class Pages:
         *,
         rules: ReleaseRules,
         copies: Sequence[PageCopies],
+        in_outage: Callable[[str], Awaitable[PageResponse | None]] | None,
         filters: Sequence[PageFilter],
         peers: Peers | None,
         remote_files: Sequence[RemoteFiles],
@@ -89,9 +89,7 @@ class Pages:
         self._stored = stored
         self._index = index
         self._filters = filters
-        self.in_bucket = _bucket_pages(settings, stored, index)
-        """None unless this is one of several servers of a team."""
-        self._remotes = [*remote_files, *filter(None, [self.in_bucket])]
+        self._remotes = remote_files
         self._available = AvailableFiles(
             stored.catalog, self._remote_files, time.time, settings.timeouts.available_files
         )
@@ -112,7 +110,7 @@ class Pages:
             index.upstream,
             copies,
             stored.catalog,
-            self.in_bucket.page_of if self.in_bucket else None,
+            in_outage,
             patience=settings.timeouts.stored_page,
         )
         client = ConfiguredClient(
@@ -264,11 +262,3 @@ class Pages:
             # They must not learn the name.
             return set()
         return set().union(*[await each.stored_files(record) for each in self._remotes])
-
-
-def _bucket_pages(settings: Settings, stored: Stores, index: Index) -> BucketPages | None:
-    if stored.state.database is None:
-        return None
-    from dpip.features.servers.bucket_pages import BucketPages  # noqa: PLC0415 - obstore is optional
-
-    return BucketPages(settings, stored, index)

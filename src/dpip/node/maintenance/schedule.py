@@ -16,6 +16,7 @@ from dpip.base.errors import DpipError
 from dpip.base.system.clock import is_recent
 from dpip.home import Home, disk_errors
 from dpip.node.maintenance.default_limit import limit_in_force, note_size
+from dpip.settings import registered_driver
 from dpip.store.archives.content_store import hot_size_of, splits_archives, splits_cold_archives
 from dpip.store.archives.install_cache import InstallCache
 from dpip.store.archives.partial_files import size_of_partial_files
@@ -212,6 +213,8 @@ def arguments(settings: Settings, limit: int) -> list[str]:
     """Return the arguments of the worker."""
     sizes = [str(hot_size_of(settings)), str(limit)]
     flags = {"whole": not splits_archives(settings), "split-cold": splits_cold_archives(settings)}
+    if driver := registered_driver():
+        flags[f"driver={driver}"] = True
     return [str(settings.home), *sizes, *(flag for flag, is_set in flags.items() if is_set)]
 
 

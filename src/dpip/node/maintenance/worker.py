@@ -4,6 +4,7 @@
 
 With the flag `whole`, new archives are not split into chunks; with `split-cold`, those beyond the
 hot size are. With `only-new`, the round adds the archives that the catalog names, and no others.
+A further argument `driver=MODULE` passes on what the node has given `settings.register_driver`.
 
 This runs in a separate process with the lowest priority: splitting archives into chunks keeps all
 cores busy for seconds, and the node must go on answering. It may be killed at any time (see
@@ -21,6 +22,7 @@ import time
 from dataclasses import asdict
 from pathlib import Path
 
+from dpip import settings
 from dpip.base.errors import DpipError
 from dpip.base.system.processes import lower_priority
 from dpip.ipfs import disk
@@ -113,6 +115,9 @@ if __name__ == "__main__":
         if os.getppid() != int(node_pid):
             sys.exit(1)
         threading.Thread(target=_exit_with_node, args=[int(node_pid)], daemon=True).start()
+    for flag in flags:
+        if flag.startswith("driver="):
+            settings.register_driver(flag.removeprefix("driver="))
     sys.exit(
         main(
             Path(folder),

@@ -149,13 +149,6 @@ def _health(core: NodeCore) -> Iterator[Metric]:
     if core.settings.archive_url:
         text = "1 if the bucket answered the last check, else 0."
         yield GaugeMetricFamily("dpip_bucket_up", text, "bucket" not in parts)
-    if (database := core.stored.state.database) is not None:
-        text = "1 if the team's database can be used, else 0."
-        yield GaugeMetricFamily("dpip_database_up", text, "database" not in parts)
-        if database.confirmed_at is not None:
-            text = "Seconds since the team's database last confirmed this server's rules."
-            age = time.time() - database.confirmed_at
-            yield GaugeMetricFamily("dpip_rules_age_seconds", text, age)
     if not core.settings.offline:
         yield GaugeMetricFamily(
             "dpip_upstream_up",

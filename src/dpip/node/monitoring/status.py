@@ -49,8 +49,6 @@ async def answer_health(core: NodeCore, services: Sequence[Service], request: Re
         if core.serves_https and expiry is not None:
             day = time.strftime("%Y-%m-%d", time.gmtime(expiry))
             body["https"] = f"{core.settings.https_url}, with a certificate until {day}"
-        if (database := core.stored.state.database) is not None:
-            body["state"] = f"in PostgreSQL, with the uploads in {database.bucket}"
     return uncached_json(body)
 
 

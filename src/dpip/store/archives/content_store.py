@@ -28,7 +28,7 @@ from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
 from math import inf
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 from dpip import settings
 from dpip.archives import LocalArchives, RemoteStoreError
@@ -76,6 +76,7 @@ from dpip.store.bucket_copies import BucketCopies
 from dpip.store.catalog import new_archives
 from dpip.store.sqlite import DatabaseTooNew
 from dpip.store.state.prefetched import prefetched_names, stored_hashes
+from dpip.store.state.shared_database import import_driver
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -83,8 +84,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.archives import ArchiveStore, StoredArchive
-    from dpip.features.servers.team_bucket import TeamBucket
     from dpip.ipfs.disk import Archive, ContentPin
+    from dpip.store.bucket import BucketArchives
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.databases import Databases
 
@@ -119,6 +120,13 @@ class FileUnusable(DpipError):
     """A file that was named cannot be read or written."""
 
     slug = "file-unusable"
+
+
+class UploadsDriver(Protocol):
+    """The part of the driver (`state/shared_database.py`) that knows a team's bucket."""
+
+    def open_uploads(self, loaded: settings.Settings, cache: BucketArchives) -> UploadStore:
+        """Return the uploads of a team with several servers."""
 
 
 @contextmanager
@@ -185,37 +193,28 @@ def open_uploads_at(loaded: settings.Settings) -> UploadStore:
             folder.mkdir(parents=True, exist_ok=True)
     if not loaded.archive_url:
         return open_local_uploads(home)
-    with _bucket_setting_errors():
-        from dpip.features.servers.team_bucket import PinnedObjects, TeamUploadStore  # noqa: PLC0415 - the same
+    with bucket_setting_errors():
         from dpip.store.bucket import BucketArchives  # noqa: PLC0415 - obstore is optional
 
         timeout = loaded.timeouts.object_store
         copies = BucketCopies(home.partial_downloads)
         cache = BucketArchives(home.archives, loaded.archive_url, timeout, copies)
         if loaded.database_url:
-            lists = home.uploads / "buckets" / "pins"
-            pinned = PinnedObjects(lists, _uploads_url(loaded, "uploads/pins"), timeout)
-            return TeamUploadStore(home, open_team_bucket(loaded, copies), cache, pinned)
-        uploads = BucketArchives(home.uploads, _uploads_url(loaded), timeout, copies)
+            driver: UploadsDriver = import_driver()
+            return driver.open_uploads(loaded, cache)
+        uploads = BucketArchives(home.uploads, uploads_url(loaded), timeout, copies)
         return UploadStore(home, uploads, cache)
 
 
-def open_team_bucket(loaded: settings.Settings, copies: BucketCopies | None = None) -> TeamBucket:
-    """Open the objects of the uploads of a team with several servers. Raises UsageError."""
-    with _bucket_setting_errors():
-        from dpip.features.servers.team_bucket import TeamBucket  # noqa: PLC0415 - obstore is optional
-
-        timeout = loaded.timeouts.object_store
-        return TeamBucket(Home(loaded.home).uploads, _uploads_url(loaded), timeout, copies)
-
-
-def _uploads_url(loaded: settings.Settings, folder: str = "uploads") -> str:
+def uploads_url(loaded: settings.Settings, folder: str = "uploads") -> str:
+    """Return the URL of a folder in the bucket of the setting `archive_url`."""
     location, question_mark, options = loaded.archive_url.partition("?")
     return f"{location.rstrip('/')}/{folder}{question_mark}{options}"
 
 
 @contextmanager
-def _bucket_setting_errors() -> Iterator[None]:
+def bucket_setting_errors() -> Iterator[None]:
+    """Convert the errors of opening a bucket, such as a missing extra, to UsageError."""
     try:
         yield
     except ImportError:

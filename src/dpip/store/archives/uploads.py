@@ -30,9 +30,9 @@ from dpip.archives import LocalArchives, RemoteStoreError
 from dpip.base.errors import DpipError
 from dpip.base.system.locks import writing
 from dpip.base.threads.workers import in_parallel
-from dpip.features.servers.postgres.model import DatabaseUnavailable
 from dpip.home import disk_errors
 from dpip.ipfs.disk import SharedArchiveStore
+from dpip.store.state.shared_database import DatabaseUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -4,7 +4,7 @@
 and `restoring.py` makes a home of it. `file_table.py` keeps their lists of files out of memory.
 """
 
-from dpip.store.backup.manifest import BackupDamaged, BackupFailed
+from dpip.store.backup.manifest import BackupDamaged, BackupFailed, Manifest, is_backup
 from dpip.store.backup.restoring import HomeNotEmpty, Restored, restore
 from dpip.store.backup.writing import BackupWouldLoseData, backup
 
@@ -13,7 +13,9 @@ __all__ = [
     "BackupFailed",
     "BackupWouldLoseData",
     "HomeNotEmpty",
+    "Manifest",
     "Restored",
     "backup",
+    "is_backup",
     "restore",
 ]

@@ -33,7 +33,8 @@ from dpip.store.backup.manifest import BackupDamaged, BackupFailed, files_in, op
 from dpip.store.checks.home_check import check_home
 from dpip.store.databases import Databases
 from dpip.store.state.restores import note_restore, unchecked_indexes, unsynced_mirror
-from dpip.store.state.state import State, StateLost, require_postgres
+from dpip.store.state.shared_database import driver
+from dpip.store.state.state import State, StateLost
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -85,7 +86,7 @@ def restore(source: Path, home: Path, progress: ShowProgress = lambda *_: None) 
             _unpack(source, manifest, staging, progress)
             restored = _check(source, manifest, staging)
             if settings.has_database(home):
-                _move_to_database(staging, progress)
+                driver().migrate(staging, progress)
             _forget_absent_cache(manifest, staging)
             if staging.keys.exists():
                 staging.published_indexes.mkdir(exist_ok=True)
@@ -110,14 +111,6 @@ def _forget_absent_cache(manifest: Manifest, staging: Home) -> None:
         opened(staging.root) as archives,
     ):
         Limit(databases, 0).forget_lost(archives)
-
-
-def _move_to_database(staging: Home, progress: ShowProgress) -> None:
-    loaded = settings.load({"home": staging.root})
-    require_postgres(loaded)
-    from dpip.features.servers import move_to_postgres  # noqa: PLC0415 - psycopg is optional
-
-    move_to_postgres.migrate(loaded, progress)
 
 
 def _require_empty(home: Home) -> None:

@@ -36,7 +36,6 @@ from dpip.base.system import databases
 from dpip.base.system.files import open_shared
 from dpip.base.system.names import inside
 from dpip.base.units import counted
-from dpip.features.servers import backup as of_team
 from dpip.home import Home, belongs_to_process, from_os
 from dpip.ipfs.disk import INDEX, Archives, DiskBlockstore, packs_in_use
 from dpip.ipfs.errors import IpfsError
@@ -47,7 +46,6 @@ from dpip.store.archives.content_store import (
     open_uploads,
     pinned_archives,
 )
-from dpip.store.archives.uploads import ObjectStoreUnavailable
 from dpip.store.backup.file_table import FileDigest, FileTable, digest_of, sorted_on_disk
 from dpip.store.backup.link_queries import remove_queries
 from dpip.store.backup.manifest import (
@@ -68,6 +66,7 @@ from dpip.store.checks.home_check import check_home
 from dpip.store.sqlite import from_sqlite
 from dpip.store.state.owner_log import Step
 from dpip.store.state.roles import Role, role_of
+from dpip.store.state.shared_database import driver
 from dpip.store.state.state import LISTED_UPLOADS, State, UploadRecord
 from dpip.store.state.tables import TABLES, UPLOADS
 
@@ -98,6 +97,8 @@ deleted from the copy. A token in a URL's path cannot be, so it stops the backup
 """
 DISPOSABLE = (Home.whole_archives, Home.blocks, Home.resolver_cache, Home.guard, Home.tools)
 """The folders in which an unreadable file does not stop a backup."""
+OF_THIS_SERVER = (Home.koi, Home.bucket_lists, Home.uploads / "buckets")
+"""A server's identity as a peer, and its claims in the bucket. Its team's backup has neither."""
 TRIES = 5
 _BLOCK_INDEX = (Home.blocks / INDEX).as_posix()
 _URLS_IN_CATALOG = f"""
@@ -196,21 +197,17 @@ def backup(
 
 def _fetch_team_pins(home: Path, target: Path) -> list[StoredArchive]:
     """Let a server's home have all pins of its team, and return their files in the bucket."""
-    from dpip.features.servers.team_pins import open_team_pins  # noqa: PLC0415 - obstore is optional
-
-    with open_team_pins(home) as pins:
-        failures = pins.fetch(is_to_check=lambda _: True)
-        for failure in failures:
-            if _is_earlier_backup(target):
-                raise BackupWouldLoseData(
-                    f"{target} is not replaced, because the new backup would lack a pin or a"
-                    f" snapshot: {failure}",
-                    hint="`dpip status` on a server says what to do; until then, write backups to"
-                    " new files",
-                )
-            log.warning("the backup lacks a pin or a snapshot: %s", failure)
-        is_bucket_down = any(isinstance(each.error, ObjectStoreUnavailable) for each in failures)
-        return [] if is_bucket_down else pins.files()
+    files, failures = driver().fetch_pins(home)
+    for failure in failures:
+        if _is_earlier_backup(target):
+            raise BackupWouldLoseData(
+                f"{target} is not replaced, because the new backup would lack a pin or a"
+                f" snapshot: {failure}",
+                hint="`dpip status` on a server says what to do; until then, write backups to"
+                " new files",
+            )
+        log.warning("the backup lacks a pin or a snapshot: %s", failure)
+    return files
 
 
 def _check_pinned_files(home: Home, manifest: Manifest, target: Path) -> None:
@@ -392,6 +389,11 @@ def _uploads_in(copy_of_state: Path) -> list[UploadRecord]:
         return [UploadRecord(*row) for row in database.execute(LISTED_UPLOADS)]
 
 
+def _is_from_database(state: Path) -> bool:
+    with closing(sqlite3.connect(state)) as database:
+        return database.execute("SELECT 1 FROM cached_database").fetchone() is not None
+
+
 def _packs_of(index: Path) -> list[str]:
     with closing(sqlite3.connect(index)) as database:
         return [path.as_posix() for path in packs_in_use(database, Home.packs)]
@@ -473,7 +475,9 @@ class _Writer:
             copy = Path(folder, "copy")
             try:
                 databases.snapshot(self._home.state, copy)
-                team_files = of_team.as_single_server(self._home, copy)
+                team_files = {}
+                if _is_from_database(copy):
+                    team_files = driver().as_single_server(self._home, copy)
                 if self._packages_only:
                     _delete_secrets(copy)
                 uploads = _uploads_in(copy)
@@ -483,7 +487,7 @@ class _Writer:
             with copy.open("rb") as content:
                 self._add(Home.state.as_posix(), content, digest_of(content))
         if team_files:
-            self._replaced = [*team_files, *of_team.OF_THIS_SERVER]
+            self._replaced = [*team_files, *OF_THIS_SERVER]
         for path, data in () if self._packages_only else team_files.items():
             self._add(path.as_posix(), io.BytesIO(data), digest_of(io.BytesIO(data)))
         return uploads

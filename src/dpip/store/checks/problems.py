@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING, NotRequired, TypedDict
 from dpip.base.errors import DpipError
 from dpip.base.secrets.url_secrets import hide_urls
 from dpip.base.units import counted
-from dpip.features.servers.postgres.model import team_id_of
 from dpip.home import Home
 from dpip.store import team_config
 from dpip.store.checks.damage import DAMAGED_CATALOG, REPLACED_KEY
 from dpip.store.checks.home_check import REPAIR_HINT
 from dpip.store.state import findings, restores
 from dpip.store.state.state import StateLost
+from dpip.store.team_config import team_id_of
 from koinode import KoiError
 from koinode.signing import PrivateKey, key_id
 

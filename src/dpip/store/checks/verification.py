@@ -6,7 +6,6 @@ from contextlib import suppress
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DiskFull, HomeNotWritable
-from dpip.features.servers.postgres.model import DatabaseUnavailable
 from dpip.ipfs.disk import INDEX, FileFinding
 from dpip.simple.names import project_from_filename
 from dpip.store.archives.content_store import open_blocks, open_uploads, opened
@@ -15,6 +14,7 @@ from dpip.store.checks import damage
 from dpip.store.checks.home_check import check_home
 from dpip.store.checks.scan import Report, Scan, archives_of
 from dpip.store.databases import Databases
+from dpip.store.state.shared_database import DatabaseUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence

@@ -1,7 +1,7 @@
 """Which private names a state has lost, by what others remember of a later one. Pure.
 
 They are a team's members (`features/team/receipts.py`), and the bucket and the servers of a team
-with several (`postgres/restore_detection.py`). The docstrings call what any of them returns a
+with several (`features/servers/postgres/`). The docstrings call what any of them returns a
 receipt.
 """
 

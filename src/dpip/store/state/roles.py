@@ -22,7 +22,7 @@ class Role(Enum):
     SECONDARY = auto()
     """This machine's copy of the primary's state (`shared_state.py`)."""
     SERVER = auto()
-    """A server's copy of the team's state, which is in PostgreSQL (`postgres/`)."""
+    """A server's copy of the team's state, which is in PostgreSQL (`shared_database.py`)."""
 
 
 def role_of(home: Path) -> Role:

@@ -7,7 +7,7 @@ To change a table, add a migration under the next number, and never edit one tha
 keep a home and a backup of the new format for the tests: see `tests/contract/make_home.py`. A new
 table also needs an entry in `tables.py`.
 
-PostgreSQL runs the same SQL (`postgres/schema.py`), but not the functions in `then`.
+PostgreSQL runs the same SQL (`features/servers/postgres/`), but not the functions in `then`.
 """
 
 from __future__ import annotations

@@ -16,7 +16,7 @@ It has no write-ahead log. Writes are rare, and so each commit is in the one fil
 noticed.
 
 With the setting `database_url`, changes go to PostgreSQL instead, and this file is only a cache for
-reading (`postgres/`). `State` hides that, as long as each change is written as `sql.py` says.
+reading (`shared_database.py`). `State` hides that, if each change is written as `sql.py` says.
 """
 
 from __future__ import annotations
@@ -29,13 +29,11 @@ import threading
 import time
 from dataclasses import dataclass, replace
 from functools import cache
-from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any, NamedTuple, TypedDict, TypeVar
 
 from dpip import settings
-from dpip.base.errors import DpipError, UsageError, missing_extra
+from dpip.base.errors import DpipError
 from dpip.base.system.databases import check_integrity, is_damage, rename_damaged
-from dpip.features.servers.postgres.model import DatabaseUnavailable, WrongDatabase
 from dpip.home import Home, disk_errors, prepare, protect
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, add_team_routes, project_of, uploads_of
 from dpip.store import disk_reserve
@@ -45,6 +43,7 @@ from dpip.store.state.owner_log import Step
 from dpip.store.state.roles import Role, role_of
 from dpip.store.state.route_rows import write_route
 from dpip.store.state.schema import FORMAT
+from dpip.store.state.shared_database import DatabaseUnavailable, WrongDatabase, driver
 from dpip.store.state.sql import upsert_into
 from dpip.store.state.tables import TABLES
 
@@ -52,8 +51,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator
     from pathlib import Path
 
-    from dpip.features.servers.postgres.database import TeamDatabase
-    from dpip.features.servers.postgres.servers import ListedServer
+    from dpip.store.state.listed_server import ListedServer
+    from dpip.store.state.shared_database import SharedDatabase
     from dpip.store.state.sql import SqlConnection
 
 log = logging.getLogger(__name__)
@@ -134,7 +133,9 @@ class State:
     ) -> None:
         paths = Home(home)
         uses_database = not without_database and settings.has_database(home)
-        self.database = self._team_database(paths, for_node=for_node) if uses_database else None
+        self.database: SharedDatabase | None = None
+        if uses_database:
+            self.database = driver().open_database(paths, self.connection, for_node=for_node)
         self._home, self._path, self._lock = paths, paths.state, threading.Lock()
         self._thread = threading.local()  # A node runs the commands of several people at once.
         prepare(home)
@@ -183,14 +184,6 @@ class State:
             return self._home.cache_mark.exists()
         return role_of(self._home.root) is Role.SERVER
 
-    def _team_database(self, home: Home, *, for_node: bool) -> TeamDatabase:
-        home.require_primary("the setting database_url")
-        loaded = settings.load({"home": home.root})
-        require_postgres(loaded)
-        from dpip.features.servers.postgres.database import TeamDatabase  # noqa: PLC0415 - optional
-
-        return TeamDatabase(loaded, home, self.connection, for_node=for_node)
-
     def _catch_up_at_start(self, *, for_node: bool) -> None:
         # In this order, because another process may be filling the cache.
         if self.database is not None and self.has_decisions() and not self.database_id():
@@ -227,7 +220,7 @@ class State:
 
     def require_database(self) -> None:
         """Catch up with PostgreSQL. Raises DatabaseUnavailable, at once if it is known to hang."""
-        self._configured_database().require_response()
+        self.configured_database().require_response()
         self.catch_up()
 
     def check_copy(self) -> list[str]:
@@ -236,7 +229,7 @@ class State:
         Returns none without PostgreSQL. Raises DatabaseUnavailable.
         """
         return (
-            self.even_if_full(self._configured_database().check_copy) if self.is_in_postgres else []
+            self.even_if_full(self.configured_database().check_copy) if self.is_in_postgres else []
         )
 
     def require_good_copy(self) -> None:
@@ -247,10 +240,11 @@ class State:
         try:
             self.check_copy()
         except DatabaseUnavailable as error:
-            self._configured_database().require_whole_copy()
+            self.configured_database().require_whole_copy()
             _warn_of_outage(error.message)
 
-    def _configured_database(self) -> TeamDatabase:
+    def configured_database(self) -> SharedDatabase:
+        """Return `database`. Raises WrongDatabase without the setting `database_url`."""
         if self.database is None:
             raise database_url_missing(self._home.root)
         return self.database
@@ -305,10 +299,11 @@ class State:
         """Yield a transaction, beside which no other one runs. It is durable when the context ends.
 
         With PostgreSQL, `read` may be used inside, and shows the state from before.
-        `even_if_behind` is that of `TeamDatabase.transaction`.
+        `even_if_behind` allows the change while a restored database lacks what this file has. It is
+        only for a change that reads nothing from this file.
         """
         if self.is_in_postgres:
-            with self._configured_database().transaction(even_if_behind=even_if_behind) as database:
+            with self.configured_database().transaction(even_if_behind=even_if_behind) as database:
                 yield database
             self._thread.has_waited = True
             self.catch_up()
@@ -376,17 +371,12 @@ class State:
     def transaction_for_notes(self) -> contextlib.AbstractContextManager[SqlConnection]:
         """Return a transaction for the tables that are `OnServers.UNCACHED`: see `notes.py`."""
         if self.is_in_postgres:
-            return self._configured_database().for_notes()
+            return self.configured_database().for_notes()
         return self.local_transaction()
 
     def listed_servers(self) -> list[ListedServer]:
         """Return the servers of the team; none without PostgreSQL. Raises DatabaseUnavailable."""
-        if not self.is_in_postgres:
-            return []
-        from dpip.features.servers.postgres import servers  # noqa: PLC0415 - slow, rarely needed
-
-        with self._configured_database().for_notes(even_if_behind=True) as database:
-            return servers.read(database)
+        return self.configured_database().listed_servers() if self.is_in_postgres else []
 
     def read(self, query: str, *values: object) -> list[Any]:
         """Return the rows of a query. It never waits for the network."""
@@ -589,18 +579,6 @@ def _discard_if_damaged(home: Home) -> None:
         if is_damage(error):
             with disk_errors(home.root):
                 log.warning("%s was damaged; it is now %s", home.state, rename_damaged(home.state))
-
-
-def require_postgres(loaded: settings.Settings) -> None:
-    """Raise UsageError unless `database_url` comes with a bucket, and its extra is installed."""
-    if not loaded.archive_url:
-        raise UsageError(
-            "the setting database_url needs a bucket, in which all servers find the uploads",
-            hint="set archive_url too, for example to s3://bucket/prefix",
-        )
-    for module in ("psycopg", "obstore"):
-        if find_spec(module) is None:
-            raise missing_extra("postgres", "the setting database_url")
 
 
 @contextlib.contextmanager

@@ -14,7 +14,7 @@ OF_PRIMARY = " of the primary"
 
 
 class OnServers(Enum):
-    """Where a table is for a team with several servers (`postgres/`)."""
+    """Where a table is for a team with several servers (`features/servers/`)."""
 
     CACHED = auto()
     """In PostgreSQL, and each server has a copy in its `state.db`."""

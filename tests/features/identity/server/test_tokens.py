@@ -28,12 +28,12 @@ from dpip.features.identity.server.trust import (
 from dpip.features.identity.server.verifier import IdTokenVerifier
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.servers.postgres.database import TeamDatabase
-from dpip.features.servers.postgres.model import LEASE, DatabaseUnavailable
 from dpip.features.team.removals import readmit_person, remove_person
 from dpip.settings import Settings
 from dpip.simple.upload import token_digest
 from dpip.store.databases import Databases
 from dpip.store.state.owner_log import Step
+from dpip.store.state.shared_database import LEASE, DatabaseUnavailable
 from dpip.store.state.sql import SqlConnection
 from dpip.store.state.state import State
 

@@ -12,18 +12,16 @@ from dpip.base.files import output
 from dpip.base.system.processes import sigterm_as_interrupt
 from dpip.base.units import counted, format_size
 from dpip.cli.output import Progress, print_result
-from dpip.features.servers.commands import pins as team_pins
-from dpip.store.backup import backup, restore
-from dpip.store.backup.manifest import is_backup
+from dpip.store.backup import backup, is_backup, restore
 from dpip.store.checks.home_check import REPAIR_HINT
 from dpip.store.state.restores import RESUME_HINT, WAITING
-from dpip.store.team_config import is_server_of_team
 
 if TYPE_CHECKING:
     import argparse
     from pathlib import Path
 
-    from dpip.store.backup.manifest import Manifest
+    from dpip.cli.additions import CommandTable
+    from dpip.store.backup import Manifest
     from dpip.store.state.state import TokenName
 
 
@@ -49,8 +47,8 @@ def run_restore(home: Path, args: argparse.Namespace) -> int:
     """Restore a backup, and say what has gone back in time; returns the exit code."""
     with Progress("restoring", unit="B") as progress:
         restored = restore(args.file, home, progress.show)
-    if is_server_of_team(home):
-        team_pins.share_all(home)
+    command_table: CommandTable = args.command_table
+    command_table.team_pins().share_all(home)
     manifest = restored.manifest
     facts = {
         **_facts(manifest),

@@ -4,18 +4,16 @@ from __future__ import annotations
 
 import contextlib
 import shutil
-import sys
 import time
 from dataclasses import asdict
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip import settings
-from dpip.base.errors import DiskFull, DpipError, NotRunning
+from dpip.base.errors import DiskFull, NotRunning
 from dpip.base.units import counted, format_size
 from dpip.cli.arguments import add_json, seconds
 from dpip.cli.output import Progress, print_result
 from dpip.client.node import queries
-from dpip.features.servers.commands import pins as team_pins
 from dpip.home import Home, check_format, check_owner
 from dpip.ipc.admin import STORE_USE
 from dpip.ipfs import disk
@@ -97,8 +95,9 @@ def run(args: argparse.Namespace) -> int:
     try:
         result = _collect(config, args)
         if not args.dry_run:
-            result = result._replace(freed=result.freed + _remove_from_bucket(config))
             command_table: CommandTable = args.command_table
+            of_team = command_table.team_pins().remove_unused(config.home)
+            result = result._replace(freed=result.freed + of_team)
             for notify in command_table.after_store_change():
                 notify(config, "garbage is collected on this node")
     finally:
@@ -224,14 +223,6 @@ def _keep_limit(
         progress=progress.show,
     )
     return over
-
-
-def _remove_from_bucket(config: settings.Settings) -> int:
-    try:
-        return team_pins.remove_unused(config.home)
-    except DpipError as error:
-        sys.stderr.write(f"warning: files of removed pins stay in the bucket: {error.message}\n")
-        return 0
 
 
 def _trim_install_cache(

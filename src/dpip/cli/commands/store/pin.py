@@ -20,27 +20,23 @@ from dpip.cli.streams import print_summary, terminal_of
 from dpip.client.environments.installed_archives import (
     archives_of,
     matching_archives,
-    parse_filename_or_requirement,
 )
-from dpip.features.servers.commands import pins as team_pins
 from dpip.ipfs import CID
 from dpip.ipfs.disk import PARTIAL, PIN, ContentPin, Pins
 from dpip.ipfs.errors import InvalidCid
 from dpip.simple.filenames import release_of
-from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.archives.content_store import opened
 from dpip.store.archives.pin_names import is_foreign_pin, is_reserved
 from dpip.store.catalog.deletions import vouch_for
 from dpip.store.databases import Databases
 from dpip.store.kept_pages import KeptPages
 from dpip.store.state.prefetched import stored_hashes
-from dpip.store.team_config import is_server_of_team
 
 if TYPE_CHECKING:
     import argparse
     from collections.abc import Iterator
 
-    from dpip.cli.additions import CommandTable
+    from dpip.cli.additions import CommandTable, TeamPinCommands
     from dpip.client.environments.installed_archives import InstalledArchives
     from dpip.ipfs.disk import Archives
     from dpip.settings import Settings
@@ -80,10 +76,10 @@ def run(args: argparse.Namespace) -> int:
         if args.action == "pins":
             _list(archives, as_json=args.json)
             return 0
-        pins = Pins(archives.store)
+        pins, team_pins = Pins(archives.store), command_table.team_pins()
         is_add = args.action == "pin"
-        if is_add and is_server_of_team(loaded.home):
-            _take_from_bucket(loaded, archives, args.what)
+        if is_add:
+            team_pins.take_from_bucket(loaded, archives, args.what)
         roots = [
             root
             for what in args.what
@@ -108,7 +104,8 @@ def run(args: argparse.Namespace) -> int:
             # A file may have been pinned under any of its CIDs.
             for archive in filter(None, map(archives.published_as, list(roots))):
                 roots += archives.cids(archive)
-            changed = _unpin(loaded, pins, roots, None if args.all_names else args.name)
+            name = None if args.all_names else args.name
+            changed = _unpin(loaded, pins, team_pins, roots, name)
             if not changed and not args.json:
                 _name_other_pins(pins, roots)
         noun = "file" if all(map(archives.published_as, roots)) else "CID"
@@ -134,7 +131,9 @@ def _check_name(args: argparse.Namespace) -> None:
         raise UsageError(f"{args.name!r} has a control character", hint="use another name")
 
 
-def _unpin(loaded: Settings, pins: Pins, roots: list[CID], name: str | None) -> list[CID]:
+def _unpin(
+    loaded: Settings, pins: Pins, team_pins: TeamPinCommands, roots: list[CID], name: str | None
+) -> list[CID]:
     """Remove the pins of a name, or with None all of the user's; return the roots that had one."""
 
     def is_meant(pin_name: str) -> bool:
@@ -158,23 +157,6 @@ def _is_users(name: str) -> bool:
 def _is_automatic(name: str) -> bool:
     """Return whether a pin only marks a stored file. Without it, any `gc` would delete that."""
     return name == PIN or name.startswith(PARTIAL)
-
-
-def _take_from_bucket(loaded: Settings, archives: Archives, arguments: list[str]) -> None:
-    """Let this server of a team have the named packages that only others have downloaded."""
-    from dpip.features.servers.page_entries import PageEntries  # noqa: PLC0415 - obstore is optional
-
-    with Databases(loaded.home) as databases:
-        entries = PageEntries(loaded, databases.state)
-        for text in arguments:
-            if (parsed := parse_filename_or_requirement(text)) is None:
-                continue
-            name, matches = parsed
-            if databases.routes().source_of(name) != DEFAULT_SOURCE:
-                continue
-            for entry in entries.read(name):
-                if matches(entry.file.filename):
-                    entry.adopt(databases, archives, loaded.max_file_size)
 
 
 def _keep_pages(loaded: Settings, archives: Archives, roots: list[CID]) -> None:

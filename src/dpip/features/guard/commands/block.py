@@ -38,6 +38,7 @@ from dpip.features.guard.rules import (
 from dpip.ipc.admin import ask_if_running
 from dpip.store.databases import Databases
 from dpip.store.state import restores
+from dpip.store.state.shared_database import driver
 
 if TYPE_CHECKING:
     import argparse
@@ -210,17 +211,9 @@ def _is_known(name: str, databases: Databases) -> bool:
             databases.catalog.known_files(name) or databases.catalog.indexes_with_files(name)
         ):
             return True
-        return databases.state.is_in_postgres and _may_be_in_bucket(name, databases)
+        if databases.state.is_in_postgres:
+            return driver().may_have_project(databases.home.root, name)
     return False
-
-
-def _may_be_in_bucket(name: str, databases: Databases) -> bool:
-    """Return False if it is certain that no server of the team has stored a project."""
-    from dpip.features.servers.page_entries import PageEntries  # noqa: PLC0415 - obstore is optional
-
-    with suppress(DpipError, OSError):
-        return bool(PageEntries(settings.load(), databases.state).names(name))
-    return True
 
 
 def _blocks(subjects: Sequence[Subject], home: Path) -> list[RuleEntry]:

@@ -29,9 +29,9 @@ from dpip.features.identity.protocol import (
 )
 from dpip.features.identity.rules import VerifiedIdentity, describe_pipeline, main_rule_name, shown
 from dpip.features.identity.server.trust import People, trust_rules
-from dpip.features.servers.postgres.model import LEASE, DatabaseUnavailable
 from dpip.node.access.tokens import TokenSource
 from dpip.simple.upload import TokenPermissions, token_digest
+from dpip.store.state.shared_database import LEASE, DatabaseUnavailable
 from dpip.store.state.sql import upsert_into
 
 if TYPE_CHECKING:

@@ -29,7 +29,7 @@ from dpip.features.published.following import reading
 from dpip.features.published.following import refresh_heads as refresh
 from dpip.features.published.indexes import Subscription, check_followed_indexes
 from dpip.features.published.keep import release_ended
-from dpip.features.servers.commands import pins as team_pins
+from dpip.features.servers import pin_commands
 from dpip.home import Home, disk_errors, prepare
 from dpip.ipc.starting import started_node
 from dpip.ipfs import CID
@@ -146,8 +146,8 @@ def _save(config: settings.Settings, strings: list[str]) -> list[str]:
         update(home, "followed_indexes", ",".join(strings), [check_followed_indexes])
     now = {one.label: one for one in map(Subscription.parse, strings)}
     roots = [one.root for one in followed(config) if one.root and one.label not in now]
-    imports = filter(is_import_pin, team_pins.holding(home) if roots else ())
-    team_pins.withdraw(home, [pin for pin in imports if str(pin.cid) in roots])
+    imports = filter(is_import_pin, pin_commands.holding(home) if roots else ())
+    pin_commands.withdraw(home, [pin for pin in imports if str(pin.cid) in roots])
     for root in roots:
         with Databases(home) as databases:
             note_removal(databases.catalog, str(CID.parse(root)))

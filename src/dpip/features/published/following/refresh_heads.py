@@ -23,6 +23,7 @@ from dpip.base.errors import DpipError
 from dpip.base.secrets.url_secrets import bare_url
 from dpip.base.system.files import write_atomically
 from dpip.base.system.processes import DETACHED
+from dpip.features import DATABASE_DRIVER
 from dpip.features.published.following.merged import SavedListings
 from dpip.features.published.following.subscribed import RATE_LIMIT_HINT, NoHead
 from dpip.features.published.indexes import LINK, Subscription
@@ -249,4 +250,5 @@ def main(home: Path) -> None:
 
 
 if __name__ == "__main__":
+    settings.register_driver(DATABASE_DRIVER)
     main(Path(sys.argv[1]))

@@ -27,5 +27,5 @@ records how far the database had come (docs/design.md#restored-databases).
     markers.py             the objects in the bucket that show this
     watermarks.py          which changes each server has fetched
     servers.py             the list of servers, and which of them have missed a change
-    model.py               what other modules need even without psycopg
+    model.py               positions, and how a server tells that a database is the right one
 """

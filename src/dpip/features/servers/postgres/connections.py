@@ -15,7 +15,7 @@ from psycopg.conninfo import conninfo_to_dict
 
 from dpip.base.errors import UsageError
 from dpip.base.http.urls import is_host
-from dpip.features.servers.postgres.model import DatabaseUnavailable
+from dpip.store.state.shared_database import DatabaseUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence

@@ -23,33 +23,32 @@ from dpip.features.servers.postgres import checks, restore_detection, schema, se
 from dpip.features.servers.postgres.connections import Connections
 from dpip.features.servers.postgres.markers import Marker, Markers
 from dpip.features.servers.postgres.model import (
-    LEASE,
     DatabaseBehind,
     DatabaseIncomplete,
-    DatabaseUnavailable,
     Position,
-    WrongDatabase,
     bucket_location,
     check_database,
     incomplete,
 )
 from dpip.features.servers.postgres.restore_detection import RestoreDetector
-from dpip.features.servers.postgres.servers import HEARTBEAT_INTERVAL, ListedServer
 from dpip.home import OLDEST_STATE_FORMAT, disk_errors
 from dpip.store.sqlite import from_sqlite
 from dpip.store.state import lost_changes
+from dpip.store.state.listed_server import HEARTBEAT_INTERVAL, ListedServer
 from dpip.store.state.schema import FORMAT
+from dpip.store.state.shared_database import LEASE, DatabaseUnavailable, WrongDatabase
 from dpip.store.state.sql import insert_into
 from dpip.store.state.tables import TABLES
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterable, Iterator
     from contextlib import AbstractContextManager
 
     from dpip.features.servers.postgres.connections import Transaction
     from dpip.home import Home
     from dpip.settings import Settings
     from dpip.store.state.sql import SqlConnection
+    from dpip.store.state.state import State
 
 log = logging.getLogger(__name__)
 POLL_INTERVAL = 0.05
@@ -238,6 +237,21 @@ class TeamDatabase:
                     " from the database",
                     names.get(server_id, server_id.rpartition("/")[0]),
                 )
+
+    def update_marker(self) -> str | None:
+        """Record in the bucket how far the database has come. Return why that failed, or None."""
+        return None if self.restore_detector.update() else self.restore_detector.failure
+
+    def listed_servers(self) -> list[ListedServer]:
+        """Return the servers of the team, sorted by name."""
+        with self.for_notes(even_if_behind=True) as transaction:
+            return servers.read(transaction)
+
+    def remove_servers(self, server_ids: Iterable[str]) -> None:
+        """Take servers off the list."""
+        with self.for_notes() as transaction:
+            for server_id in server_ids:
+                servers.remove(transaction, server_id)
 
     def describe_server(self, **fields: Any) -> None:
         """Change fields of this server's `ListedServer`. The next watermark carries them."""
@@ -558,6 +572,13 @@ class TeamDatabase:
             _run_statements(cache, fetched)
             write_cached_position(cache, current, rules_number)
         return True
+
+
+def database_of(state: State) -> TeamDatabase:
+    """Return the database of a server's state. Raises WrongDatabase without `database_url`."""
+    database = state.configured_database()
+    assert isinstance(database, TeamDatabase), "the driver opens no other kind"
+    return database
 
 
 def _run_statements(cache: SqlConnection, fetched: IO[bytes]) -> None:

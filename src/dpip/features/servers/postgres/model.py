@@ -1,30 +1,10 @@
-"""The errors of a team's database, and how a server tells that it is the right one."""
+"""How far a team's database has come, and how a server tells that it is the right one."""
 
 from __future__ import annotations
 
-import hashlib
 from typing import NamedTuple
 
-from dpip.base.errors import DpipError
-
-LEASE = 0.2
-"""Seconds for which a server relies on its last look at the database. All releases must agree."""
-
-
-class DatabaseUnavailable(DpipError):
-    """The team's PostgreSQL database cannot be used now, so nothing can be changed."""
-
-    slug = "database-unavailable"
-    default_hint = "check PostgreSQL, the network and the setting database_url; then try again"
-    http_status = 503
-
-
-class WrongDatabase(DatabaseUnavailable):
-    """The database is empty or another team's, or does not fit this node or this release."""
-
-    slug = "wrong-database"
-    exit_code = 3
-    default_hint = "check the settings database_url and archive_url"
+from dpip.store.state.shared_database import DatabaseUnavailable, WrongDatabase
 
 
 class DatabaseIncomplete(DatabaseUnavailable):
@@ -67,11 +47,6 @@ class Position(NamedTuple):
     change_number: int = 0
     change_id: str = ""
     """Random, because a database that has gone back in time uses its numbers again."""
-
-
-def team_id_of(key: bytes) -> str:
-    """Return the ID of the team whose private key is in a PEM file with this content."""
-    return hashlib.sha256(key).hexdigest()
 
 
 def bucket_location(archive_url: str) -> str:

@@ -9,7 +9,7 @@ from dpip.base.errors import UsageError
 from dpip.cli.output import Progress
 from dpip.features.published import ipfs_content, kubo
 from dpip.features.published.commands.ipfs.output import action, home_settings, print_value
-from dpip.features.servers.commands import pins as team_pins
+from dpip.features.servers import pin_commands
 from dpip.ipfs.disk import Batch, ContentPin
 from dpip.ipfs.unixfs import FileHasher, Profile
 
@@ -57,7 +57,7 @@ def run(args: argparse.Namespace) -> None:
                     progress.show(total, done, path.name)
                 file = hasher.finish()
             content.archives.pins.add(file.cid)
-            team_pins.share(home_settings().home, [ContentPin(file.cid, "")])
+            pin_commands.share(home_settings().home, [ContentPin(file.cid, "")])
             value = {"Name": path.name, "Hash": str(file.cid), "Size": str(file.tsize)}
             text = str(file.cid) if args.quiet else f"added {file.cid} {path.name}"
             print_value(args, value, text)

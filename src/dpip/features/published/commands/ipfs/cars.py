@@ -18,7 +18,7 @@ from dpip.features.published.commands.ipfs.output import (
     resolve_path,
 )
 from dpip.features.published.following import reading
-from dpip.features.servers.commands import pins as team_pins
+from dpip.features.servers import pin_commands
 from dpip.ipfs import CID, RAW, car, inline, unixfs
 from dpip.ipfs.disk import ContentPin
 from dpip.ipfs.errors import InvalidBlock, LimitExceeded, NotFound
@@ -60,7 +60,7 @@ def import_(args: argparse.Namespace) -> None:
             for root in roots:
                 _require_complete(store, root)
                 store.archives.pins.add(root)
-                team_pins.share(home_settings().home, [ContentPin(root, "")])
+                pin_commands.share(home_settings().home, [ContentPin(root, "")])
             print_value(args, {"Roots": [*map(str, roots)]}, "\n".join(map(str, roots)))
     kubo.update_daemon(home_settings(), "imported into this node")
 

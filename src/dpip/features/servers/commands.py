@@ -16,11 +16,11 @@ from dpip.base.errors import AlreadyRunning, UsageError
 from dpip.base.units import counted
 from dpip.cli.arguments import add_json
 from dpip.cli.output import Progress, print_result
-from dpip.features.servers.commands import pins as team_pins
+from dpip.features.servers import pin_commands
+from dpip.features.servers.driver import require_postgres
 from dpip.home import Home, check_format
 from dpip.ipc.process import home_lock, read_record
 from dpip.store.checks.home_check import REPAIR_HINT
-from dpip.store.state.state import require_postgres
 
 if TYPE_CHECKING:
     import argparse
@@ -56,7 +56,7 @@ def run(args: argparse.Namespace) -> int:
     was_cache = Home(loaded.home).cache_mark.exists()
     with home_lock(loaded.home), Progress("copying uploads", unit="B") as progress:
         migrated = move_to_postgres.migrate(loaded, progress.show)
-    team_pins.share_all(loaded.home)
+    pin_commands.share_all(loaded.home)
     uploads, tokens = counted(migrated.uploads, "upload"), counted(migrated.tokens, "token")
     moved = f"Moved {uploads}, {tokens}, the rules and the key to the database and the bucket."
     print_result(

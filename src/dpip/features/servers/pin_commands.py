@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING
 from dpip.base.errors import DpipError
 from dpip.cli.output import Progress
 from dpip.client.node.servers import warn_of_missed_servers
+from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.store.databases import Databases
 from dpip.store.team_config import is_server_of_team
 
 if TYPE_CHECKING:
@@ -20,7 +22,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.features.servers.team_pins import TeamPins
-    from dpip.ipfs.disk import ContentPin
+    from dpip.ipfs.disk import Archives, ContentPin
+    from dpip.settings import Settings
     from dpip.store.state.state import State
 
 POLL_INTERVAL = 0.1
@@ -41,6 +44,8 @@ def share(home: Path, pins: Collection[ContentPin], *, quiet: bool = False) -> N
 
 def share_all(home: Path) -> None:
     """Share the pins of a home that has just become a server. After a failure, its node does."""
+    if not is_server_of_team(home):
+        return
     try:
         with _opened(home) as team, Progress("copying pins and snapshots"):
             failures = list(map(str, team.share_new(lambda: False)))
@@ -76,8 +81,32 @@ def remove_unused(home: Path) -> int:
     """Delete from the bucket what only withdrawn pins have needed; return its size in bytes."""
     if not is_server_of_team(home):
         return 0
-    with _opened(home) as team:
-        return team.remove_unused()
+    try:
+        with _opened(home) as team:
+            return team.remove_unused()
+    except DpipError as error:
+        sys.stderr.write(f"warning: files of removed pins stay in the bucket: {error.message}\n")
+        return 0
+
+
+def take_from_bucket(loaded: Settings, archives: Archives, arguments: list[str]) -> None:
+    """Let this server of a team have the named packages that only others have downloaded."""
+    if not is_server_of_team(loaded.home):
+        return
+    from dpip.client.environments import installed_archives  # noqa: PLC0415 - slow, rarely needed
+    from dpip.features.servers.page_entries import PageEntries  # noqa: PLC0415 - obstore is optional
+
+    with Databases(loaded.home) as databases:
+        entries = PageEntries(loaded, databases.state)
+        for text in arguments:
+            if (parsed := installed_archives.parse_filename_or_requirement(text)) is None:
+                continue
+            name, matches = parsed
+            if databases.routes().source_of(name) != DEFAULT_SOURCE:
+                continue
+            for entry in entries.read(name):
+                if matches(entry.file.filename):
+                    entry.adopt(databases, archives, loaded.max_file_size)
 
 
 def _opened(home: Path) -> AbstractContextManager[TeamPins]:
@@ -88,8 +117,9 @@ def _opened(home: Path) -> AbstractContextManager[TeamPins]:
 
 def _wait_for_servers(state: State, *, quiet: bool) -> None:
     """Wait for as long as a server that is still answering has not applied the last change."""
-    assert state.database is not None, "the change has gone through it"
-    change_number = state.database.position.change_number
+    from dpip.features.servers.postgres.database import database_of  # noqa: PLC0415 - optional
+
+    change_number = database_of(state).position.change_number
     with Progress("waiting for the other servers", quiet=quiet) as progress:
         while True:
             servers = [each for each in state.listed_servers() if not each.has_missed_changes]
