@@ -18,12 +18,15 @@ from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 from packaging.utils import canonicalize_name
 from packaging.version import Version
+from tests.lib.nodes import node_process
 from tests.lib.programs import ROOT
+from tests.lib.waiting import until
 from tests.repository.declared import PROJECT, dependencies
 
 KOINODE = tomllib.loads((ROOT / "koinode" / "pyproject.toml").read_text("utf-8"))["project"]
 LOCKS = ROOT / "locks"
 OWN_MODULES = {"dpip", "koinode"}
+FOR_KOINODES_SERVERS = {"httptools", "uvicorn"}
 PRIVATE = re.compile(r"(?:\.|def )(_[A-Za-z]\w*)")
 PIN = re.compile(
     r"([a-z0-9][a-z0-9-]*)==([^ ]+)( ; [^\\]+)?(?: \\\n    --hash=sha256:[0-9a-f]{64})+\n"
@@ -64,7 +67,18 @@ def test_the_lock_holds_what_the_project_asks_for() -> None:
 
 
 def test_dpip_has_the_dependencies_of_the_library_in_its_wheel() -> None:
-    assert set(KOINODE["dependencies"]) <= set(dependencies())
+    lacking = set(KOINODE["dependencies"]) - set(dependencies())
+    assert modules_of(lacking) == FOR_KOINODES_SERVERS
+    assert lacking <= set(in_groups())
+
+
+@pytest.mark.process
+def test_a_node_runs_without_the_dependencies_of_koinodes_servers(tmp_path: Path) -> None:
+    for name in FOR_KOINODES_SERVERS:
+        (tmp_path / f"{name}.py").write_text("import os; os._exit(1)")
+    with node_process(tmp_path / "home", "--offline", PYTHONPATH=str(tmp_path)) as running:
+        until(lambda: running.ask("/koi-net/openapi.json").status == 200)
+        assert running.ask("/healthz").json()["status"] == "ok"
 
 
 WITH_ADVISORIES = {

@@ -167,22 +167,20 @@ def _work_fields(
         fields.append(Field("sharing", text))
     if access := activity.get("strangers"):
         fields.append(_stranger_field(access, loaded, is_for_readers=is_for_readers))
-    savings = facts.get("savings")
+    savings = facts["savings"]
     has_team = any(report.has_team for report in reports)
     has_used_peers = facts.get("files_from_peers", 0) > 0
-    if savings and (has_team or has_used_peers or not is_alone(facts, loaded)):
+    if has_team or has_used_peers or not is_alone(facts, loaded):
         fields.append(Field("savings", savings["text"]))
-    elif savings and savings["saved_bytes"]:
+    elif savings["saved_bytes"]:
         saved = format_size(savings["saved_bytes"])
         text = f"{savings['percent']} % from the cache, {saved} saved this month"
         fields.append(Field("savings", text))
     if "store" in activity:
         fields.append(_store_field(activity["store"]))
-    is_offline: bool = facts.get("offline", False)
-    lacks_upstream: bool = facts.get("without_upstream", False)
-    if is_offline:
+    if facts["offline"]:
         fields.append(Field("offline", "only what is stored is served"))
-    elif lacks_upstream:
+    elif facts["without_upstream"]:
         text = "upstream is not reached; snapshots and stored packages are served"
         fields.append(Field("network", text))
     return fields
@@ -201,9 +199,8 @@ def _location_fields(facts: _Facts) -> list[Field]:
     if secondary := facts.get("guest"):
         text = "{keeper} is the primary; downloads here go to {folder}".format(**secondary)
         fields.append(Field("shared", text))
-    name = f"{facts['name']}, " if facts.get("name", "dpip") != "dpip" else ""
-    version: str = facts.get("version", "unknown")
-    fields.append(Field("node", f"{name}version {version}, process {facts['pid']}"))
+    name = f"{facts['name']}, " if facts["name"] != "dpip" else ""
+    fields.append(Field("node", f"{name}version {facts['version']}, process {facts['pid']}"))
     return fields
 
 

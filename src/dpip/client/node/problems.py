@@ -36,7 +36,7 @@ def known_problems(home: Path, node_url: str | None) -> HomeProblems:
     if node_url is None:
         return _check_without_node(home)
     lost_uploads = []
-    # An outdated node may not know this query.
+    # A node that could not save its key, as on a full disk, has no admin API.
     with contextlib.suppress(DpipError):
         lost_uploads = queries.admin(home).get(LOSSES)["uploads"]
     return {"lost_uploads": lost_uploads, **queries.readiness(home, node_url)}
