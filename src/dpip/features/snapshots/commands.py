@@ -23,7 +23,6 @@ from dpip import settings
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.git.sources import is_repository_archive
 from dpip.base.units import short_list
-from dpip.cli import team_pins
 from dpip.cli.arguments import add_json, add_targets, add_with, whole_project
 from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.streams import print_summary
@@ -38,6 +37,7 @@ from dpip.features.published.exits import NotPublic
 from dpip.features.published.following import reading
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.project_page import read_page
+from dpip.features.servers import pin_commands
 from dpip.features.snapshots.checks import check_private_names
 from dpip.features.snapshots.common import (
     PrivateInSnapshot,
@@ -189,7 +189,7 @@ def _use(config: Settings, args: argparse.Namespace) -> None:
         wanted = Subscription("", root=str(index.root))
         # Before the setting, so that no server follows a snapshot which it does not have yet.
         pin = import_pin(index.root, index.private_root)
-        team_pins.share(config.home, [pin], quiet=args.quiet)
+        pin_commands.share(config.home, [pin], quiet=args.quiet)
         private_root = index.private_root
         public = [each.file for each in index.public]
         imported = [*public, *(each.file for each in index.private)]

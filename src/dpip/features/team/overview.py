@@ -20,7 +20,7 @@ from dpip.features.team.members import ALL_JOBS
 from dpip.features.team.protocol import MemberReport
 from dpip.features.team.recovery import Recovery  # noqa: TC001 - msgspec reads the type
 from dpip.ipc.admin import AdminQuery
-from dpip.store.state.postgres.servers import ListedServer  # noqa: TC001 - msgspec reads the type
+from dpip.store.state.listed_server import ListedServer  # noqa: TC001 - msgspec reads the type
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence

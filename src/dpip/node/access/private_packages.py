@@ -47,7 +47,7 @@ from dpip.simple.repository import CredentialsRequired, FileNotFound
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.simple.server import RequestedFile
 from dpip.simple.upload import token_digest, token_from_header
-from dpip.store.state.postgres.model import DatabaseUnavailable
+from dpip.store.state.shared_database import DatabaseUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Sequence

@@ -32,7 +32,7 @@ from dpip.base.system.locks import writing
 from dpip.base.threads.workers import in_parallel
 from dpip.home import disk_errors
 from dpip.ipfs.disk import SharedArchiveStore
-from dpip.store.state.postgres.model import DatabaseUnavailable
+from dpip.store.state.shared_database import DatabaseUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Sequence

@@ -17,8 +17,8 @@ from dpip.store import team_config
 from dpip.store.checks.damage import DAMAGED_CATALOG, REPLACED_KEY
 from dpip.store.checks.home_check import REPAIR_HINT
 from dpip.store.state import findings, restores
-from dpip.store.state.postgres.model import team_id_of
 from dpip.store.state.state import StateLost
+from dpip.store.team_config import team_id_of
 from koinode import KoiError
 from koinode.signing import PrivateKey, key_id
 

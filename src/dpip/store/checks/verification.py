@@ -14,7 +14,7 @@ from dpip.store.checks import damage
 from dpip.store.checks.home_check import check_home
 from dpip.store.checks.scan import Report, Scan, archives_of
 from dpip.store.databases import Databases
-from dpip.store.state.postgres.model import DatabaseUnavailable
+from dpip.store.state.shared_database import DatabaseUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
