@@ -12,6 +12,7 @@ from tests.lib.waiting import until
 
 from dpip.features.snapshots.importing import store_index
 from dpip.features.snapshots.showing import verified_file
+from dpip.features.snapshots.updates import pin_of_file
 from dpip.home import Home
 from dpip.store.archives.content_store import opened
 from dpip.store.databases import Databases
@@ -148,6 +149,10 @@ def test_an_import_keeps_the_files_that_it_has_stored_so_far(user, tmp_path):
     with opened(user.data) as archives, Databases(user.data) as databases:
         with verified_file(car, archives, databases, quiet=True) as snapshot:
             store_index(
-                archives, databases.catalog, snapshot, lambda *_: DISTURBING["gc"].run(user, car)
+                archives,
+                databases.catalog,
+                snapshot,
+                pin_of_file(car),
+                lambda *_: DISTURBING["gc"].run(user, car),
             )
         assert all(archives.named(file.filename) for file in (SMALL, LARGE))

@@ -73,6 +73,14 @@ def test_a_project_that_has_moved_is_not_taken_for_repaired(user: Machine) -> No
     assert (state(user, "lamp==1.0"), alarms(user)) == ("downloaded", ["blocked-served"])
 
 
+def test_the_alarm_returns_with_its_environment(user: Machine) -> None:
+    user.dpip("block", "lamp==2.0", "--why", "steals")
+    away = (user.project / ".venv").rename(user.project / "away")
+    assert alarms(user) == []
+    away.rename(user.project / ".venv")
+    assert (state(user), alarms(user)) == ("installed", ["blocked-served"])
+
+
 def test_an_environment_that_cannot_be_read_counts_as_unchanged(user: Machine) -> None:
     user.dpip("block", "lamp==2.0", "--why", "steals")
     shutil.rmtree(environment := user.project / ".venv")

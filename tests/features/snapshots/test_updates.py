@@ -133,3 +133,19 @@ def test_no_update_is_written_if_nothing_has_changed(index: FixtureIndex, tmp_pa
     assert "nothing has changed" in again.stderr
     snapshot(tmp_path / "site", "use", first)
     assert "in use already" in snapshot(tmp_path / "site", "use", first).stderr
+
+
+def test_an_update_that_goes_back_outlives_the_files_before_it(tmp_path: Path) -> None:
+    base, forth, back = (tmp_path / f"{name}.car" for name in ("base", "forth", "back"))
+    export(base, [DESK, LAMP])
+    export(forth, [DESK, NEW_LAMP], since=base)
+    export(back, [DESK, LAMP], since=forth)
+    site = tmp_path / "site"
+    for file in (base, forth, back):
+        snapshot(site, "use", file)
+    for file in (base, forth):
+        snapshot(site, "remove", file)
+    assert dpip("store", "gc", "--cache", "--grace", "0s", DPIP_HOME=str(site)).returncode == 0
+    assert "not stored here" not in snapshot(site, "show", back).stderr
+    snapshot(site, "remove", back)
+    assert json.loads(snapshot(site, "list", "--json").stdout) == []

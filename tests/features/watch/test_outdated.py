@@ -147,6 +147,12 @@ def test_the_advice_loosens_a_bound_that_allows_nothing_older(requirement, lock,
     assert advice_to_upgrade(Path(lock), "lamp", "1.0") == f"run `dpip run -- {command}`"
 
 
+def test_the_pinned_requirements_files_beside_the_usual_one_are_checked_too():
+    files = {"requirements.txt": "lamp==1.0", "requirements-dev.txt": "lamp==1.0"}
+    write(files | {"requirements-docs.txt": "desk"})
+    assert dpip("outdated").stdout.endswith("in requirements.txt, requirements-dev.txt\n")
+
+
 def test_a_locked_repository_is_named_as_not_checked():
     lock = 'lock-version = "1.0"\ncreated-by = "pip"\n[[packages]]\nname = "rug"\nversion = "1"\n'
     lock += f'vcs = {{ type = "git", url = "https://git.example/rug", commit-id = "{"a" * 40}" }}\n'

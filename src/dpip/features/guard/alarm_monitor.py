@@ -84,6 +84,11 @@ class AlarmMonitor:
         self._due.clear()
         return downloaded
 
+    def note_due(self, name: str) -> None:
+        """Have the next review update the alarms of a project. A hash has the name ""."""
+        if name:
+            self._due.add(name)
+
     def note_installed_copies(self) -> None:
         """Have the next review look whether the blocked releases with an alarm are still there."""
         self._due |= self._with_alarm(NoticeKind.BLOCKED_SERVED)

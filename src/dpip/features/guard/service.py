@@ -266,6 +266,9 @@ class GuardService(Service, Explainer):
 
     async def holdings(self, subject: Subject) -> list[Holding]:
         """Return the copies that this node knows of."""
+        # An environment may be back, such as one on another disk, and with it the alarm.
+        async with self._reviewing:
+            self.alarm_monitor.note_due(subject.name)
         await self.review()
         return await asyncio.to_thread(self.inventory.who_has, subject)
 

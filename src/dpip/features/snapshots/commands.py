@@ -64,6 +64,7 @@ from dpip.features.snapshots.showing import (
     verified_file,
 )
 from dpip.features.snapshots.snapshot import PIN, SnapshotFile
+from dpip.features.snapshots.updates import pin_of_file
 from dpip.home import check_format
 from dpip.ipfs import CID
 from dpip.ipfs.errors import IpfsError
@@ -73,7 +74,7 @@ from dpip.simple.repository import UpstreamInvalid
 from dpip.simple.routing import TEAM, uploads_of
 from dpip.simple.upload import FileExists
 from dpip.store.archives.content_store import NotInStore, opened
-from dpip.store.archives.pin_names import import_pin, private_root_in
+from dpip.store.archives.pin_names import private_root_in
 from dpip.store.archives.repositories import note_arrival
 from dpip.store.databases import Databases
 from dpip.store.team_config import settings_in_force
@@ -83,6 +84,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from dpip.features.snapshots.importing import VerifiedFile, VerifiedIndex
+    from dpip.ipfs.disk import ContentPin
     from dpip.settings import Settings
     from dpip.simple.model import File
 
@@ -185,10 +187,9 @@ def _use(config: Settings, args: argparse.Namespace) -> None:
     imported: list[SnapshotFile] = []
     private_root = None
     if is_file(args.snapshot):
-        index = _import(config, Path(args.snapshot), args)
+        index, pin = _import(config, Path(args.snapshot), args)
         wanted = Subscription("", root=str(index.root))
         # Before the setting, so that no server follows a snapshot which it does not have yet.
-        pin = import_pin(index.root, index.private_root)
         pin_commands.share(config.home, [pin], quiet=args.quiet)
         private_root = index.private_root
         public = [each.file for each in index.public]
@@ -264,8 +265,10 @@ def _files_if_readable(config: Settings, address: str, root: str) -> list[Snapsh
         return []
 
 
-def _import(config: Settings, path: Path, args: argparse.Namespace) -> VerifiedIndex:
-    """Verify and store the snapshot in a file, and return what it has."""
+def _import(
+    config: Settings, path: Path, args: argparse.Namespace
+) -> tuple[VerifiedIndex, ContentPin]:
+    """Verify and store the snapshot in a file, and return what it has and its pin."""
     with (
         opened(config.home) as archives,
         Databases(config.home) as databases,
@@ -274,7 +277,7 @@ def _import(config: Settings, path: Path, args: argparse.Namespace) -> VerifiedI
     ):
         _check_private(path, index.private, databases, is_wanted=args.include_private)
         _check_new_uploads(config, index.private, databases, args.allow_project)
-        pin = import_pin(index.root, index.private_root)
+        pin = pin_of_file(path)
         if pin.name in archives.pins.names_of(index.root) and not args.quiet:
             sys.stderr.write(
                 "note: this snapshot is in use already, so removing an earlier file of it ends it\n"
@@ -290,14 +293,14 @@ def _import(config: Settings, path: Path, args: argparse.Namespace) -> VerifiedI
                 filename=file.filename,
                 sha256=file.sha256,
             )
-        store_index(archives, databases.catalog, index, storing.show)
+        store_index(archives, databases.catalog, index, pin, storing.show)
         for each in (*index.public, *index.private):
             note_arrival(databases.catalog, each.file.project, each.file.sha256, str(index.root))
     files = [each.file for each in (*index.public, *index.private)]
     if not args.quiet:
         sys.stderr.write(f"Imported {summary_of(files)}\n")
         mention_pythons(files)
-    return index
+    return index, pin
 
 
 def _check_private(
@@ -374,7 +377,7 @@ def _list(config: Settings, args: argparse.Namespace) -> None:
             state = ", ".join(key.replace("_", " ") for key, is_so in facts.items() if is_so)
             about = "not all stored" if files is None else summary_of(files)
             of_files = (private_root_in(pin) for pin in imports if str(pin.cid) == root)
-            if private_roots := list(filter(None, of_files)):
+            if private_roots := list(dict.fromkeys(filter(None, of_files))):
                 about += f"; private packages: {', '.join(private_roots)}"
             rows.append((root, state, about))
             size = None if files is None else sum(file.size for file in files)

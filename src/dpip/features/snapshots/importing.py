@@ -46,7 +46,6 @@ from dpip.simple.filenames import is_safe_filename
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.repository import UpstreamInvalid
-from dpip.store.archives.pin_names import import_pin
 from dpip.store.catalog.file_records import record_on_disk
 from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.catalog.tombstones import QUARANTINED
@@ -58,7 +57,7 @@ if TYPE_CHECKING:
     from dpip.cache.files.restricted_files import PrivateFiles
     from dpip.features.snapshots.snapshot import ShowProgress
     from dpip.ipfs import CID, Block, Blockstore
-    from dpip.ipfs.disk import Archives
+    from dpip.ipfs.disk import Archives, ContentPin
     from dpip.simple.model import Project
     from dpip.store.catalog.catalog import Catalog
 
@@ -385,7 +384,11 @@ def _store_archive(archives: Archives, catalog: Catalog, each: VerifiedFile) -> 
 
 
 def store_index(
-    archives: Archives, catalog: Catalog, index: VerifiedIndex, progress: ShowProgress
+    archives: Archives,
+    catalog: Catalog,
+    index: VerifiedIndex,
+    pin: ContentPin,
+    progress: ShowProgress,
 ) -> None:
     """Store and pin the public index of a CAR file. Raises the errors of the content store."""
     total, done, stored = sum(each.file.size for each in index.public), 0, set[bytes]()
@@ -400,4 +403,4 @@ def store_index(
         done += each.file.size
     # The pages, and the leaves of archives that cannot be made from the complete file.
     archives.store.put(walk(index.blocks, index.root, stored))
-    archives.pins.add(index.root, import_pin(index.root, index.private_root).name)
+    archives.pins.add(index.root, pin.name)

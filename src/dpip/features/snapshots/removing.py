@@ -21,8 +21,8 @@ from dpip.features.published.commands import following
 from dpip.features.published.indexes import Subscription
 from dpip.features.servers import pin_commands
 from dpip.features.snapshots.common import is_file, named_snapshot
-from dpip.features.snapshots.importing import roots_of
 from dpip.features.snapshots.snapshot import PIN
+from dpip.features.snapshots.updates import pin_of_file
 from dpip.ipfs import CID
 from dpip.ipfs.disk import ContentPin
 from dpip.store.archives.content_store import opened, with_file_errors
@@ -63,7 +63,7 @@ def _named_pin(argument: str, imports: Sequence[ContentPin]) -> ContentPin:
     root = CID.parse(named_snapshot(argument).root)
     if is_file(argument):
         with with_file_errors():
-            return import_pin(*roots_of(Path(argument))[:2])
+            return pin_of_file(Path(argument))
     matching = [pin for pin in imports if pin.cid == root or private_root_in(pin) == str(root)]
     if not matching or import_pin(root) in matching:
         return import_pin(root)

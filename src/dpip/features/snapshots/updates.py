@@ -25,10 +25,12 @@ from dpip.features.snapshots.importing import (
     blaming,
     file_blocks,
     files_on_pages,
+    roots_of,
 )
 from dpip.features.snapshots.snapshot import cids_below, write_car
 from dpip.ipfs import CID, Block, MemoryBlockstore, ObservedBlockstore, car
 from dpip.store.archives.content_store import NotInStore
+from dpip.store.archives.pin_names import import_pin
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -37,6 +39,7 @@ if TYPE_CHECKING:
 
     from dpip.features.snapshots.snapshot import ShowProgress, Snapshot, SnapshotFile
     from dpip.ipfs import Blockstore
+    from dpip.ipfs.disk import ContentPin
 
 _JSON = 0x0200
 """The multicodec of the last block. No block of a snapshot itself has it."""
@@ -152,6 +155,13 @@ def read_update(path: Path) -> Update | None:
                 raise BadSnapshot(f"{path} is damaged: the name of its base is invalid")
             base_roots = [CID.parse(text) for text in named]
         return Update(_listing(path, blocks, blocks.roots), _listing(path, blocks, base_roots))
+
+
+def pin_of_file(path: Path) -> ContentPin:
+    """Return the pin that keeps the snapshot of a file in use. Raises BadSnapshot and OSError."""
+    root, *private = (root.to_v1() for root in roots_of(path))
+    update = read_update(path)
+    return import_pin(root, next(iter(private), None), update.base.root if update else None)
 
 
 def _listing(path: Path, blocks: Blockstore, roots: Sequence[CID]) -> SnapshotListing:

@@ -12,6 +12,7 @@ from packaging.version import InvalidVersion, Version
 
 from dpip import projects
 from dpip.base.errors import UsageError
+from dpip.base.files.text import text_of
 from dpip.base.files.upwards import upwards
 from dpip.base.http.connection_settings import Identity
 from dpip.base.http.credentials import Login
@@ -76,7 +77,7 @@ class _Pin(NamedTuple):
 
 
 def nearest_locks(folder: Path) -> list[Path]:
-    """Return the lock files of the project in or above a folder, else its requirements file.
+    """Return the lock files of the project in or above a folder, else its requirements files.
 
     Raises UsageError if it has neither.
     """
@@ -86,8 +87,11 @@ def nearest_locks(folder: Path) -> list[Path]:
         # For a member of a workspace, this finds the lock file at the root.
         paths = [project.path for project in find(filter(os.path.isfile, files)).projects]
         locks = [path for path in paths if is_lock(path.name)]
-        if found := locks or [path for path in paths if path.name == _REQUIREMENTS]:
-            return found
+        if locks:
+            return locks
+        if plain := [path for path in paths if path.name == _REQUIREMENTS]:
+            beside = sorted(plain[0].parent.glob("requirements[-_]*.txt"))
+            return plain + [path for path in beside if "==" in text_of(path)]
     raise UsageError(
         f"found no lock file and no {_REQUIREMENTS} for {marker.parent if marker else folder}",
         hint="lock the project, or name a file with -r; `pip freeze` writes one for an environment",
@@ -118,6 +122,11 @@ def read_locked(path: Path, files: ProjectFiles, settings: Settings) -> WatchedL
         pins = list(_lock_pins(project, needs.indexes))
         if from_git := sorted({row.name for row in project.lock.packages if row.repository}):
             omissions = [f"{short_list(from_git)} (from git)"]
+        if unknown := sorted(
+            {row.name for row in project.lock.packages if not (row.version or row.url)}
+        ):
+            errors = [f"{short_list(unknown)} (no version)"]
+            omissions += errors
     if not (pins or files.text(path).strip()):
         raise UsageError(f"{path} is empty", hint="lock the project again")
 

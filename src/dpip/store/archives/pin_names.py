@@ -20,10 +20,17 @@ UNLISTED = ", not from public hosts"
 _WITH_PRIVATE = " with "
 
 
-def import_pin(root: CID, private_root: CID | None = None) -> ContentPin:
-    """Return the pin of an imported file. Files with other private packages may have its root."""
-    suffix = "" if private_root is None else f"{_WITH_PRIVATE}{private_root}"
-    return ContentPin(root, f"{IMPORTED}{root}{suffix}")
+def import_pin(root: CID, private_root: CID | None = None, base: CID | None = None) -> ContentPin:
+    """Return the pin of an imported file. `base` is that of an update.
+
+    Several files may have one root: with other private packages, or if an update goes back.
+    """
+    name = f"{IMPORTED}{root}"
+    if base is not None:
+        name += f" since {base}"
+    if private_root is not None:
+        name += f"{_WITH_PRIVATE}{private_root}"
+    return ContentPin(root, name)
 
 
 def is_import_pin(pin: ContentPin) -> bool:
