@@ -168,7 +168,7 @@ def files_of(blocks: Blockstore, root: CID) -> list[SnapshotFile]:
 def files_on_pages(path: Path | CID, blocks: Blockstore, root: CID) -> list[SnapshotFile]:
     """Return the files that a snapshot lists, from its directories and JSON pages alone.
 
-    An import refuses the snapshot if its other parts differ from these. Raises BadSnapshot.
+    An import refuses the snapshot unless it has these files and hashes. Raises BadSnapshot.
     """
     blocks = _with_one_budget(blocks)
     files: list[SnapshotFile] = []
@@ -290,8 +290,6 @@ def _of_project(
         with blaming(path, file.filename):
             cid, sha256 = _entry(entries, file.filename), file.sha256 or ""
             listed = SnapshotFile(name, file.filename, sha256, unixfs.size(blocks, cid))
-            if file.size not in {None, listed.size}:
-                raise _forged(path, f"the page of {name} gives another size for {file.filename}")
             if (metadata := entries.get(f"{file.filename}.metadata")) is not None:
                 unixfs.size(blocks, metadata)  # fails for a directory, which could hide files
         yield listed, cid, metadata
