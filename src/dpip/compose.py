@@ -15,6 +15,7 @@ only this module names features. `tests/node/test_without_features.py` builds a 
 
 from __future__ import annotations
 
+from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import partial
 from typing import TYPE_CHECKING
@@ -108,7 +109,17 @@ def build(
     # 1. The stores
     # With the setting `database_url`, the driver opens the database and bucket of several servers.
     register_driver(DATABASE_DRIVER)
-    stores = Stores(settings.home)
+    with ExitStack() as on_failure:
+        stores = on_failure.enter_context(Stores(settings.home))
+        node = _build_on(stores, settings, launch, supervisor)
+        on_failure.pop_all()
+    return node
+
+
+def _build_on(
+    stores: Stores, settings: Settings, launch: Launch | None, supervisor: Supervisor | None
+) -> CompleteNode:
+    """Build the parts of a node, which closes the `stores` when it stops."""
     # The team's rules are activated before `Foundation` reads which names are private.
     choose_team(settings, stores)
     foundation = Foundation(settings, stores)

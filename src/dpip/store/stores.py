@@ -40,6 +40,14 @@ class Stores(Databases):
     def __init__(self, home: Path) -> None:
         was_full = disk_reserve.release(home)
         super().__init__(home, for_node=True)
+        try:
+            self._open(home)
+        except BaseException:
+            self.close()
+            raise
+        disk_reserve.refill(home, was_full=was_full)
+
+    def _open(self, home: Path) -> None:
         # Opening reads only a few pages. Damage elsewhere could hide a private name or a block.
         self.state.check()
         if self.home.is_secondary:
@@ -63,7 +71,6 @@ class Stores(Databases):
                     "%s lacked %d stored archives", self.home.catalog, lacked, extra=DAMAGED
                 )
             self.catalog.delete_mark(IS_NEW)
-        disk_reserve.refill(home, was_full=was_full)
 
 
 def save_index_url(settings: Settings, catalog: Catalog) -> None:
