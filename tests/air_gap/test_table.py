@@ -25,7 +25,7 @@ WORKS_WITHOUT_DPIP = {
     "pdm": {"PyPI", "source archive"},
     "poetry": set(),
 }
-"""As in the table of docs/manual/snapshots.md."""
+"""As in the table of docs/reference/snapshot-use.md."""
 
 
 @dataclass
