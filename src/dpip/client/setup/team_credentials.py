@@ -17,7 +17,7 @@ URL. So its entries get a name that nobody can guess. A project need not know th
 uses the password of any configured repository on the same host and port.
 
 Neither tool keeps the token from every hostile project, because both let a project change their
-settings. docs/manual/teams.md lists what remains.
+settings. docs/reference/teams.md lists what remains.
 """
 
 from __future__ import annotations
