@@ -32,7 +32,9 @@ def test_a_host_that_is_back_is_used_at_once() -> None:
         await health.fail_if_absent()
 
     answers = iter([False, True])
-    with patch.object(outages, "accepts_connections", lambda *_: asyncio.sleep(0, next(answers))):
+    with patch.object(
+        outages, "accepts_connections", lambda *_, **__: asyncio.sleep(0, next(answers))
+    ):
         asyncio.run(ask(host()))
 
 
@@ -41,7 +43,7 @@ def test_an_unresponsive_host_is_waited_for_only_once() -> None:
         answers = asyncio.Queue[bool]()
         answers.put_nowait(False)
         # Each look after the first gets no answer.
-        with patch.object(outages, "accepts_connections", lambda *_: answers.get()):
+        with patch.object(outages, "accepts_connections", lambda *_, **__: answers.get()):
             for _ in range(3):
                 with pytest.raises(NoResponse):
                     await health.fail_if_absent()

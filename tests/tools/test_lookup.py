@@ -39,13 +39,17 @@ OF_EVERY_VERSION = {
         (
             'pip/26.3 {"ci":null}',
             "pip",
-            "only_installs keeps_no_lock_file skips_placeholders has_pip_cache",
+            "only_installs keeps_no_lock_file skips_placeholders has_pip_cache hides_page_errors",
         ),
-        ('pip/23.1.2 {"ci":null}', "pip", "only_installs keeps_no_lock_file has_pip_cache"),
+        (
+            'pip/23.1.2 {"ci":null}',
+            "pip",
+            "only_installs keeps_no_lock_file has_pip_cache hides_page_errors",
+        ),
         (
             'pip/26.3 {"user_data":"pipenv"}',
             "pip",
-            "locks_all_files skips_placeholders has_pip_cache",
+            "locks_all_files skips_placeholders has_pip_cache hides_page_errors",
         ),
         ("uv/0.9.5 {}", "uv", "skips_placeholders"),
         (

@@ -599,9 +599,8 @@ def test_an_update_outlives_the_snapshot_before_it(
     later = export(tmp_path / "b.car", later_public, later_private, since=earlier.root)
     for name in ("a.car", "b.car"):
         use(tmp_path / name, "--include-private")
-    if earlier.roots != later.roots:
-        for _ in range(2):  # A repeated command must not take the update for the earlier file.
-            assert main(["snapshot", "remove", str(tmp_path / "a.car")]) == 0
+    for _ in range(2):  # A repeated command must not take the update for the earlier file.
+        assert main(["snapshot", "remove", str(tmp_path / "a.car")]) == 0
     assert main(["store", "gc", "--cache", "--grace", "0s"]) == 0
     assert settings.load().followed_indexes == (str(later.root),)
     assert read(later.root, f"lamp/{LAMP.filename}") == LAMP.content

@@ -108,7 +108,8 @@ class Credentials:
         scheme, host = urlsplit(bare)[:2]
         if own is not None:
             self._by_host.setdefault((scheme, host.lower()), own)
-        own = own or self._of_index(bare)
+        if own is None or not own[1]:
+            own = self._of_index(bare) or own
         if own is None or not own[1]:
             own = self._stored_by_uv(bare, own[0] if own else None) or self._of_host(bare) or own
         return basic(*own) if own else None

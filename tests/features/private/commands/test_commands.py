@@ -105,9 +105,11 @@ def test_a_release_is_yanked_with_all_its_files(
     assert yanked == {wheel}
     assert f"warning: installers can still choose acme-core==1.1.0, from {sdist}" in said
     assert "`dpip private yank acme-core==1.1.0`" in said
-    assert after("yank", sdist) == ({wheel, sdist}, "")
-    assert after("yank", "--undo", "acme-core==1.1.0") == (set(), "")
-    assert after("yank", "Acme_Core==1.1", "--reason", "broken") == ({wheel, sdist}, "")
+    assert after("yank", sdist) == ({wheel, sdist}, f"Yanked {sdist}\n")
+    both = f"{wheel}, {sdist}\n"
+    assert after("yank", "--undo", "acme-core==1.1.0") == (set(), f"Unyanked {both}")
+    yanked, said = after("yank", "Acme_Core==1.1", "--reason", "broken")
+    assert (yanked, said) == ({wheel, sdist}, f"Yanked {both}")
     assert "already yanked" in after("yank", "acme-core==1.1.0", "--reason", "broken")[1]
     assert main(["private", "yank", "acme-core==3"]) != 0
     assert "private release 'acme-core==3' not found" in capsys.readouterr().err
