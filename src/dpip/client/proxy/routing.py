@@ -1,7 +1,7 @@
 """The routing of one command: which of its requests go to the node, and what the node is told.
 
 Tools such as pip and uv send their requests to a proxy (`proxy.py`). dpip's own installer and
-resolver need no proxy, and send theirs straight to the node (`direct.py`). Both ways ask the
+resolver need no proxy, and send theirs straight to the node (`direct.py`). Both modules consult the
 command's `Routing`.
 
 The node answers for the hosts of the command's indexes. If the user has rules, such as blocks or
@@ -17,7 +17,7 @@ expects. So the `Routing` also keeps these facts, and `node_requests.py` sends t
 1. pip asks for https://index.example/simple/lamp/. `may_intercept` says that the node answers for
    that origin, and `note_page` remembers that the page of lamp came from this index.
 2. pip asks for lamp-1.0.tar.gz. `expected` returns that index, in whose page the node can look up
-   the file's hash. If the command has a lock file, `locked_hashes_for` adds what that allows.
+   the file's hash. If the command has a lock file, `locked_hashes_for` adds the hashes from there.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ MAX_LOCKED = 400
 
 
 class NodeAccess(NamedTuple):
-    """A node, and the token with which it serves private packages."""
+    """How one command reaches the node, with the token that lets it read private packages."""
 
     url: str
     token: str
@@ -85,10 +85,11 @@ class NodeAccess(NamedTuple):
         return OwnUrls(self.url, host_names=self.host_names).is_node(origin.url)
 
     def is_from_setup(self, url: str) -> bool:
-        """Return whether `dpip setup` has written a URL, and this node is to answer for it.
+        """Return whether a URL was written by `dpip setup`, and this node should answer for it.
 
-        The node of another home may have rules that this one lacks. But it may also be online, so
-        an offline node takes its place, as when a snapshot is tried in an empty home.
+        The URL may belong to the node of another data directory. That node normally answers,
+        because it may have rules that this one lacks. But it may also be online, so this node
+        answers in its place when offline, as when a snapshot is tried in an empty data directory.
         """
         own = OwnUrls(self.url).find(url)
         if own is not None:
@@ -98,8 +99,8 @@ class NodeAccess(NamedTuple):
     def without_setup(self, origin: Origin, path: str) -> tuple[Origin, str]:
         """Return what a tool would have requested if `dpip setup` had not changed its settings.
 
-        No variable can undo only the settings of `dpip setup`: it would also override others, such
-        as the index in the pip.conf of an environment. So the requests are changed back instead.
+        An environment variable could override that change, but would also override other settings,
+        such as the index in a virtual environment's pip.conf. So each request is rewritten instead.
         """
         if not (path.startswith(SETUP_PREFIX) and self.is_from_setup(origin.url + path)):
             return origin, path
@@ -163,7 +164,7 @@ class Routing:
         self.known_origins = {origin_of(node.url), *self.index_origins}
         """The node's origin and `index_origins`, less any that `stop_intercepting` has removed."""
         self._left_to_tools: set[Origin] = {origin_of(url) for url in exempt_urls or ()}
-        """Origins that tools reach by themselves: exempt ones, and those of `stop_intercepting`."""
+        """The origins that tools reach directly, from `exempt_urls` and `stop_intercepting`."""
         self._page_indexes_by_project: dict[str, frozenset[str]] = {}
         """The indexes from which tools have got a project's page, by project."""
         self._lock = threading.Lock()
@@ -183,14 +184,16 @@ class Routing:
                 self.extra[origin] = indexes | {index.url: for_all_names}
 
     def set_locked(self, locked: LockedHashes) -> None:
-        """Replace the hashes that the command allows, once it has read another lock file."""
+        """Replace the locked hashes, for a command that has read another lock file."""
         self.locked = locked
 
     def indexes_for_all_names(self) -> tuple[str, ...]:
         """Return the URLs of the extra indexes that tools ask for every project."""
         # A copy, because another thread may add a host.
         by_origin = self.extra.copy()
-        urls = {url for indexes in by_origin.values() for url in indexes if indexes[url]}
+        urls: set[str] = set()
+        for indexes in by_origin.values():
+            urls.update(url for url, for_all_names in indexes.items() if for_all_names)
         return tuple(sorted(urls))[:MAX_INDEXES_PER_REQUEST]
 
     def stop_intercepting(self, origin: Origin) -> bool:
@@ -254,9 +257,10 @@ class Routing:
         return tuple(self._page_indexes_by_project.get(project, ())), named_file
 
     def locked_hashes_for(self, url: str, sha256: str) -> list[str]:
-        """Return the locked hashes that the node is told with a request for `url`.
+        """Return the hashes from lock files to send to the node with a request for `url`.
 
-        For a page, these are the hashes of its project; for a file, `sha256` if that is locked.
+        For a page, these are the locked hashes of its project. For a file, it is only `sha256`,
+        and only if a lock file has that hash.
         """
         name = unquote(url.partition("?")[0].removesuffix("/").rpartition("/")[2])
         if project := project_from_filename(name):

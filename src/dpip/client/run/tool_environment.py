@@ -11,7 +11,7 @@ indexes to the node. `tool_run.py` calls `open_node_session`, which prepares a r
 
 The proxy (`proxy/environment.py`) starts inside those contexts, and only when a program needs it.
 
-Step 3 weighs these things:
+Three things bear on the decision in step 3:
 
 - *Rules* are the user's restrictions on packages, such as blocked releases. *Routes* are the rules
   that tie a project name to one source. Only the node enforces them, so they favour relaying.
@@ -96,8 +96,8 @@ class _NodeFacts(NamedTuple):
     """Which indexes the node answers for, and whether it has rules, routes and snapshots."""
     extra_indexes: list[NamedIndex]
     """The command's indexes, except those that the node always answers for."""
-    is_named: bool
-    """Whether a tool may have the node's own URL, from `dpip setup` or from the user."""
+    tools_may_know_url: bool
+    """Whether a tool's settings may have the node's own URL, from `dpip setup` or from the user."""
     has_recordings: bool
     """Whether `dpip prefetch` has recorded a command or a build for the project."""
     indirect_repositories: list[str]
@@ -136,8 +136,8 @@ def open_node_session(
 ) -> Iterator[NodeSession | None]:
     """Yield the `NodeSession` with which the command `argv` uses the node.
 
-    `variables` are added to the command's environment. After the block, `report` has the notes
-    about the node's answers.
+    `variables` are added to the command's environment. When the `with` block has ended, `report`
+    holds what the user should be told about the node's answers.
 
     The node is started if necessary. If it cannot be used, print a warning that ends with the text
     `fallback_message`, and yield None. But if the user has rules or settings that only the node
@@ -181,7 +181,7 @@ def open_node_session(
         command,
         settings,
         node.link,
-        # Now that the node runs, it says whether there are rules, so they need not be read here.
+        # The node has said whether there are rules, so they need not be read from disk.
         has_rules=node.plan["has_rules"],
         direct_indexes=choices.direct_indexes,
         variables={},
@@ -202,15 +202,15 @@ def open_node_session(
             run, node, choices, access=access, connections=connection_settings, report=report
         )
         other_urls = [*choices.direct_indexes, *choices.find_links]
-        if node.is_named or node.plan["has_routes"] or report.is_recording:
+        if node.tools_may_know_url or node.plan["has_routes"] or report.is_recording:
             # Tools may get the node's own URL from their settings, or as a link. Those requests
             # must pass the proxy too, which notes what they fetch, and adds the token.
             other_urls.append(access.url)
         proxy_options = ProxyOptions(
             other_urls=other_urls,
-            # `expects_tools` decides about clients that the proxy cannot identify. A package tool
-            # that is taken for another program misses the cache, the rules and offline mode.
-            # Another program that is taken for a package tool may fail.
+            # `expects_tools` says whether to treat a client that the proxy cannot identify as a
+            # package tool. Either mistake has a cost: a package tool would bypass the cache, the
+            # rules and offline mode, and any other program might fail.
             expects_tools=command.tool.is_known or run.has_rules or access.is_offline,
             may_run_long=command.runs_other_programs,
         )
@@ -220,7 +220,7 @@ def open_node_session(
             proxy = running_proxy(
                 routing, certificate_folder, user_environ, proxy_options, at_end, may_fork=may_fork
             )
-            # With a second thread, the proxy could not be forked.
+            # `wait_notices` has a thread, and the proxy is not forked while a second thread runs.
             wait_notices.stop(wait=True)
             environ = stack.enter_context(proxy)
             wait_notices.start()
@@ -250,16 +250,17 @@ def _ask_node(
     with link.announcing_waits() as wait_notices:
         headers = plan_headers(index.url for index in indexes)
         plan = link.ask(lambda node: queries.proxy_plan(settings.home, node.url, headers))
-        # The proxy is forked later, and only if this thread has ended by then.
+        # The thread of `wait_notices` has to end, or the proxy cannot be forked later.
         wait_notices.stop(wait=True)
     if warning := outdated_warning(link.node):
         sys.stderr.write(f"dpip: warning: {warning}\n")
     is_node = own_urls(settings).is_node
     served = {index_root(url) for url in plan["urls"]}
     extra = [index for index in indexes if not (index.url in served or is_node(index.url))]
-    is_named = control.has_fixed_port(settings.home) or any(is_node(index.url) for index in indexes)
+    is_set_up = control.has_fixed_port(settings.home)
+    tools_may_know_url = is_set_up or any(is_node(index.url) for index in indexes)
     has_recordings, repositories = _ask_what_was_prefetched(command.project, link)
-    return _NodeFacts(link, plan, extra, is_named, has_recordings, repositories)
+    return _NodeFacts(link, plan, extra, tools_may_know_url, has_recordings, repositories)
 
 
 def _note_snapshots(command: ToolCommand, node: _NodeFacts, report: ProxyReport) -> None:
@@ -369,7 +370,7 @@ def _expects_any_url(
         return False
     if is_recorded:
         return True
-    # A snapshot may contain a recording of this command, if it is one that needs to be recorded.
+    # If this command can only be prefetched by recording it, a snapshot may have that recording.
     return bool(node.plan["has_snapshots"] and command_to_prefetch(command))
 
 
@@ -379,7 +380,7 @@ def _is_relayed(
     """Return whether the tool reaches an extra index through the node, rather than directly."""
     if plan["has_routes"] and index.for_all_names:
         # The tool would look up private projects on this index too, which allows dependency
-        # confusion. Only the node prevents that, so relay whatever the settings are.
+        # confusion. Only the node prevents that, so the index is relayed regardless of settings.
         return True
     if plan["is_offline"]:
         # The node asks no index, and a tool must not do so either.
@@ -426,6 +427,9 @@ def _node_access(command: ToolCommand, node: _NodeFacts, settings: Settings) -> 
         started = time.time()
     link, plan = node.link, node.plan
     is_offline = plan["is_offline"]
+    public_index = None
+    if node.tools_may_know_url or is_offline:
+        public_index = _public_index_among(plan["urls"])
     return NodeAccess(
         url=link.node.url,
         token=link.token,
@@ -437,7 +441,7 @@ def _node_access(command: ToolCommand, node: _NodeFacts, settings: Settings) -> 
         sources_digest=plan["sources_digest"],
         writes_pylock=_writes_pylock(command),
         host_names=settings.allowed_hosts,
-        public_index=_public_index_among(plan["urls"]) if node.is_named or is_offline else None,
+        public_index=public_index,
     )
 
 
@@ -492,7 +496,7 @@ def _locked_hashes(run: ToolRun, node: _NodeFacts, find_links: Sequence[str]) ->
 def _git_variables(
     command: ToolCommand, settings: Settings, node: _NodeFacts, report: ProxyReport
 ) -> Iterator[Mapping[str, str]]:
-    """Yield the variables that lead git to the node's copies of repositories."""
+    """Yield the environment variables that point git at the node's copies of repositories."""
     sources = git_sources(command)
     if not (sources or node.indirect_repositories or report.is_recording):
         yield {}
@@ -548,8 +552,9 @@ def _copies_pip_settings(command: ToolCommand) -> bool:
     tool = command.tool
     if not tool.copies_pip_settings:
         return False
-    # `pipenv run` copies the index only into a new Pipfile. The program that it starts must keep
-    # pip's files, such as the pip.conf of the project's environment, unless it locks too.
+    # `pipenv run` copies the index only when it creates a Pipfile. If there is one already, only
+    # the program that it starts matters. Unless that copies pip's settings too, it must still read
+    # pip's configuration files, such as the pip.conf of the project's environment.
     if command.call.subcommand in {"run", "shell"} and command.project_text(tool.project_file):
         return any(package_tool(call.argv).copies_pip_settings for call in command.calls[1:])
     return True
@@ -575,7 +580,7 @@ def _turns_pip_cache_off(command: ToolCommand) -> bool:
 
 
 def _wait_until_stored(settings: Settings, report: ProxyReport, began: float) -> None:
-    """Wait for the node to store what it has sent: a container may end with this command."""
+    """Wait until the node has stored the downloads, since a container may stop right afterwards."""
     # A node that has ended has nothing left to store.
     with contextlib.suppress(DpipError):
         report.storage_errors.update(queries.admin(settings.home).post(END_COMMAND, since=began))

@@ -5,8 +5,8 @@ only if it is certain to get pip's result. Each check raises FallbackToPip other
 runs the command (`with_pip.py`).
 
 `client/run/tool_run.py` calls `run` at the point where it would start pip. The node is ready by
-then, so its rules and warnings apply in both cases. No node is started if it has no settings and
-its data directory would be deleted after the command (`client/run/temporary_home.py`).
+then, so its rules and warnings apply in both cases. There is one exception: no node is started if
+it would only fill a cache that is deleted after the command (`client/run/temporary_home.py`).
 
 The cheap checks come first, so that a command that needs pip is hardly delayed.
 """
@@ -41,11 +41,11 @@ if TYPE_CHECKING:
     from dpip.features.install.pip_command.options import PipOptions
 
 USE_PIP = "DPIP_USE_PIP"
-"""The variable that means the same as `--use-pip`."""
+"""The environment variable that has the same effect as `--use-pip`."""
 
 
 def get_ready(argv: Sequence[str], environ: Mapping[str, str]) -> None:
-    """Do the first steps of `run`, which need no node, while the node starts."""
+    """Start examining the user's Python, and import the fast path, while the node is starting."""
     command = PipCommand(argv, NodeSession(environ))
     with suppress(FallbackToPip, OSError):
         PythonProbe(command, parse_arguments(command.arguments)).keep_for_later()
@@ -53,10 +53,10 @@ def get_ready(argv: Sequence[str], environ: Mapping[str, str]) -> None:
 
 
 def run(argv: Sequence[str], session: NodeSession, *, use_pip: bool = False) -> int:
-    """Do the job of `PYTHON -m pip install …` or `download …`, and return its exit code.
+    """Run `PYTHON -m pip install …` or `download …`, with or without pip; return the exit code.
 
-    Raises NodeNeeded, and the errors that `fast_path.py` does not leave to pip. The user's Python
-    environment is then unchanged.
+    Raises NodeNeeded if the command has to start again with a node, and any error for which
+    `fast_path.py` does not fall back to pip. The user's Python environment is then unchanged.
     """
     is_variable_on = session.environ.get(USE_PIP, "0").lower() not in {"", *OFF}
     use_pip = use_pip or is_variable_on
@@ -69,7 +69,7 @@ def run(argv: Sequence[str], session: NodeSession, *, use_pip: bool = False) -> 
 
 def _run_fast_path_or_pip(command: PipCommand, builds: KeptBuilds, *, use_pip: bool) -> int:
     """Try the fast path, else fall back to pip, which reuses what has been found out so far."""
-    examined = None  # until the probe has examined the Python and pip's settings are read
+    examined = None  # Stays None if dpip falls back before `_examine` has succeeded.
     has_tried_fast_path = False
     try:
         arguments = parse_arguments(command.arguments)
