@@ -7,8 +7,8 @@ Both kinds of request take the same steps:
 
 1. `freshness.py` decides whether the stored page is recent enough.
 2. If not, the index is asked. Clients that would send the same request share a single one.
-3. The client judges the response by `simple/answers.py`. A page confirms the stored one, replaces
-   it, or is an old copy from a cache on the way (`older_pages.py`).
+3. The client interprets the response (`simple/answers.py`). A page confirms the stored one,
+   replaces it, or is an old copy from a cache in front of the index (`older_pages.py`).
 4. If there is no answer in time, the stored page is served as stale (`cache/outages.py`). If
    the host is down, that is also an *outage*, in which files cannot be downloaded either.
 
@@ -90,7 +90,6 @@ if TYPE_CHECKING:
     from dpip.cache.pages.clients import NodeClient, PageClient
     from dpip.cache.pages.writes import PageWrites
     from dpip.simple.client import Fetched
-    from dpip.simple.model import Project
     from dpip.simple.page import PageContent
     from dpip.store.catalog.catalog import Catalog
 
@@ -137,7 +136,7 @@ class _Lookup:
     stored: StoredAnswer | None
     fallback_caches: Sequence[PageCache]
     expiry: object | None
-    """The page's mark in the cache's `Expiry` at the time of the call."""
+    """The result of `Expiry.mark_of`. If the page expires again meanwhile, it stays expired."""
 
     @property
     def name(self) -> str:
@@ -204,7 +203,7 @@ class PageCache:
         client: PageClient | None = None,
         fallback_caches: Sequence[PageCache] = (),
     ) -> Page:
-        """Return a page as its index has it, or had it. No filter has been applied.
+        """Return a project's unfiltered page, from the catalog or from the index.
 
         `client` is a tool's client; by default the node's own is used. `fallback_caches` have pages
         of the same index that were fetched with other credentials, for use in an outage. For
@@ -227,7 +226,7 @@ class PageCache:
                 await self._fetch_and_store(self._look_up(request, client))
         lookup = self._look_up(request, client, fallback_caches)
         if lookup.stored is None and self._has_unverified_page(name):
-            # Whether that page counts depends on pip's settings, which may not have been read yet.
+            # pip's `trusted-host` decides whether that page is usable, and may not be loaded yet.
             await self.client.prepare()
             lookup = self._look_up(request, client, fallback_caches)
         state = self._state(lookup)
@@ -267,7 +266,10 @@ class PageCache:
         return _Lookup(request, client, stored, fallback_caches, self._expiry.mark_of(request.name))
 
     def last_answer(self, name: str, client: PageClient) -> StoredAnswer | None:
-        """Return the index's last stored answer about a page, unless it is invalid for a client."""
+        """Return the stored answer about a project, or None if there is none that `client` may use.
+
+        The answer is either a page, or the index's refusal to give one.
+        """
         record = self.catalog.page_record(name)
         if record is None:
             return None
@@ -385,7 +387,7 @@ class PageCache:
         await client.health.wait_for(task, seconds, self.client.is_held_up)
 
     def _on_done(self, lookup: _Lookup, running: _Running) -> None:
-        """Forget a finished request, and count it if it has failed."""
+        """Forget a finished request to the index, and update the back-off for its page."""
         name, client, task = lookup.name, lookup.client, running.task
         self._tasks.discard(task)
         if self._running.get(lookup.key) is running:
@@ -490,7 +492,8 @@ class PageCache:
         validators = None
         if stored and stored.content and client.can_use(stored.content):
             # If the last write has failed, the stored validators belong to an earlier page.
-            validators = None if self.catalog.is_unsaved(name) else stored.record.validators
+            if not self.catalog.is_unsaved(name):
+                validators = stored.record.validators
             if contradicts_quarantine(self.catalog, stored.record):
                 # The stored page disagrees with the node's record of a quarantine (PEP 792). Only
                 # a whole page can begin or end one, so a 304 would not help.
@@ -516,8 +519,10 @@ class PageCache:
             # The index is another dpip node that cannot reach its own upstream. It may leave files
             # out meanwhile, so the next request asks again.
             self._expiry.expire(name)
-        store = self._store_answer if answer.is_modified else self._confirm
-        page = await store(lookup, answer)
+        if answer.is_modified:
+            page = await self._store_answer(lookup, answer)
+        else:
+            page = await self._confirm(lookup, answer)
         cookies = answer.response.cookies if answer.response else ()
         max_age = answer.response.max_age if answer.response and not answer.stale else 0
         return replace(
@@ -567,7 +572,7 @@ class PageCache:
         return await self._store_response(lookup, fetched.response, self._now())
 
     async def _store_response(self, lookup: _Lookup, response: PageResponse, now: float) -> Page:
-        """Store the undecoded response that a tool's client has got, unless it is no page."""
+        """Store the raw response to a tool's request if it is a project page; return its `Page`."""
         name, client = lookup.name, lookup.client
         received = ReceivedContent(name, response, self.catalog)
         page = Page(name, received, self.catalog.index_url)
@@ -599,7 +604,8 @@ class PageCache:
             refuse_if_older(self.catalog, *stored, fetched.project)
         if stored is not None and fetched.project is not None and not lookup.is_reload:
             reload = replace(lookup, request=replace(lookup.request, freshness=Freshness.RELOADED))
-            # If asking again fails, whichever answer has withdrawn a file counts.
+            # The page may be an old copy, so ask again, bypassing caches. If that fails, a file
+            # that either the stored page or the new one has withdrawn counts as withdrawn.
             if lists_deleted_file(self.catalog, stored.record, fetched.project):
                 return await self._fetch_and_store(reload)
             if await asyncio.to_thread(may_be_older, *stored, fetched, now):
@@ -625,7 +631,7 @@ class PageCache:
         return page
 
     async def _store_first(self, lookup: _Lookup, response: PageResponse, now: float) -> None:
-        """Store a page in the background, unless somebody has brought a newer one meanwhile."""
+        """Store a project's first page in the background, unless another was stored meanwhile."""
         fetched = await decoded(response, lookup.name, lookup.client.index_url)
         if lookup.client.is_page(fetched) and self.catalog.page_record(lookup.name) is None:
             await self._store(lookup.name, fetched, now, is_of_tool=lookup.client.is_tool)
@@ -640,14 +646,14 @@ class PageCache:
         await store_page(self.catalog, name, fetched, now=now, source=self._source_name)
 
     async def _store_refusal(self, lookup: _Lookup, error: ProjectNotFound) -> None:
-        """Store that the index has no page, or none for this client."""
+        """Record that the index has no page for a project, or does not show it to this client."""
         name, client = lookup.name, lookup.client
         last = lookup.stored.record if lookup.stored else None
         absent = PageRecord(
             name,
             self._now(),
             absent=True,
-            # By the last serial, an old copy of the page can still be told from a new project.
+            # The last serial is kept, to tell an old copy of the page from a re-created project.
             serial=last.serial if last and not last.sender else None,
             source=self._source_name,
             origin=client.index_url,
@@ -685,7 +691,7 @@ class PageCache:
         await self._ask(self._look_up(PageRequest(name, Freshness.RELOADED), self.client))
 
     async def store_from_peer(self, name: str, fetched: Fetched, at: float) -> None:
-        """Store a page that a trusted peer has sent, and got from its source at the time `at`.
+        """Store a page from a trusted peer. `at` is when that peer got it from its source.
 
         Raises UpstreamUnavailable if the page is older than the stored one, or filtered out.
         """
@@ -755,7 +761,7 @@ class PageCache:
 
 
 def _is_definite_refusal(lookup: _Lookup, error: DpipError) -> bool:
-    """Return whether an error is what the index says about a page, and not a failure."""
+    """Return whether an error is the index's final answer, so that no stored page may be served."""
     if isinstance(error, AccessDenied):
         is_stored = lookup.stored is not None and lookup.stored.content is not None
         return not (error.is_host_failure or is_stored)
@@ -772,10 +778,12 @@ def _is_worth_storing(refusal: IndexRefusal, stored: StoredAnswer | None) -> boo
     if stored is None:
         return refusal.status != 407
     if stored.content is not None:
-        # A redirect is judged against one cache, and may be stored in another.
+        # Only "not found" replaces a page. A redirect may be NO_PROJECT too, but perhaps only
+        # because it was judged against another cache, which lacks the page.
         return refusal.answer is IndexAnswer.NO_PROJECT and refusal.status in NOT_FOUND
-    # The later of two refusals counts. But tools try without their credentials first.
-    return refusal.status != 407 and (refusal.status != 401 or refusal.response.has_credentials)
+    # A refusal replaces an earlier one, except for the 401 that a tool gets before it logs in.
+    is_login_challenge = refusal.status == 401 and not refusal.response.has_credentials
+    return refusal.status != 407 and not is_login_challenge
 
 
 @contextlib.contextmanager

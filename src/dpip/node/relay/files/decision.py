@@ -33,12 +33,12 @@ a URL has decides which bytes the client gets. The hash is taken from the first 
 
 1. The caller, as from a lock file. The file is then found even if its host has deleted it, and the
    project's page is not needed. The hash that one caller gives changes nothing for others.
-   Only for a requirement by URL that the node has never fetched is the host asked first.
+   One exception: the host is asked first for a requirement by URL that the node has never fetched.
 2. The URL itself: those of PyPI contain a digest.
 3. A project page that lists the URL. `file_claims.py` says how far a page is trusted.
 4. For a direct URL without a hash, the last download, if the host says that nothing has changed.
 
-The functions that are called `_plan_by_…` each make the plan for one of these four cases.
+Each of these four cases has a function named `_plan_by_…`.
 
 Three rules keep private packages private:
 
@@ -110,7 +110,7 @@ def decide(query: FileQuery, state: FileState) -> FilePlan | Lookup:
 
 
 def _why_own_index(query: FileQuery) -> str | None:
-    """Return why the node's own index has to serve a link; None if it is really the host's link."""
+    """Return why the node's own index must serve a URL in place of its host, or None."""
     if not query.project:
         return None
     if query.is_synthetic_url:
@@ -182,7 +182,7 @@ def _plan_by_callers_hash(query: FileQuery, state: FileState) -> FilePlan:
 
 
 def _plan_by_digest(query: FileQuery, state: FileState) -> FilePlan | Lookup | None:
-    """Plan by the digest in a URL of PyPI. None means that the page has to give the hash."""
+    """Plan to find the file by the digest in its PyPI URL; None if the page must give the hash."""
     if not query.digest_key or query.has_read_page or query.rules_need_page:
         return None
     if query.is_private or not is_publicly_downloadable(query):
@@ -210,7 +210,7 @@ def _plan_by_digest(query: FileQuery, state: FileState) -> FilePlan | Lookup | N
 
 
 def _plan_by_page(query: FileQuery, state: FileState) -> FilePlan | Lookup:
-    """Plan by the entry that the project's page has for the URL."""
+    """Plan to find the file by the entry for its URL on the project's page."""
     if Lookup.PAGE not in state.done:
         return Lookup.PAGE
     listing = state.listing
@@ -230,7 +230,7 @@ def _plan_by_page(query: FileQuery, state: FileState) -> FilePlan | Lookup:
 
 
 def _should_send_listed_file(query: FileQuery, listing: Listing) -> bool:
-    """Return whether the entry of a page is the file to send to a caller who gives a hash."""
+    """Return whether a caller who gives a hash should get the file that the page lists."""
     if listing.file.sha256 is None:
         return False
     # If the two hashes differ and the tool has read the page, the page wins: the tool would refuse
@@ -270,7 +270,7 @@ def _plan_for_metadata(query: FileQuery, state: FileState, listing: Listing) -> 
     # that the index lacks, and then reads it from the wheel. There are two such cases:
     # - The node's own pages promise a metadata file for each wheel.
     # - During an outage, so does any page for a tool that writes a lock file (`locks_all_files`).
-    #   `is_host_down` cannot tell this case: the files may be on a host that has not failed yet.
+    #   `is_host_down` misses this case, because the files may be on a host that has not failed yet.
     is_on_nodes_page = query.has_nodes_page and file.index_url == OWN_INDEX
     is_offered_by_node = is_on_nodes_page or (query.locks_all_files and not file.sidecar)
     is_offered = file.sidecar or is_offered_by_node
@@ -304,7 +304,7 @@ def _plan_for_unlisted_file(query: FileQuery) -> FilePlan:
 def _plan_for_direct_url(query: FileQuery, state: FileState) -> FilePlan | Lookup:
     """Plan for a URL that is a requirement, as in `lamp @ URL`, or a link of `--find-links`."""
     if query.project and query.is_at_pypi:
-        # The files of PyPI are judged by their pages, however a command names them.
+        # A file on PyPI is treated like a link from its project's page, even if it is named by URL.
         return _plan_for_index_link(query, state)
     if not is_valid_filename(query.filename):
         return _leave_to_tool(query, "its URL has no name under which it can be stored")
@@ -321,7 +321,10 @@ def _plan_for_direct_url(query: FileQuery, state: FileState) -> FilePlan | Looku
 
 
 def _plan_for_new_url(query: FileQuery) -> FilePlan:
-    """Plan to ask the host first: people change the URL of a requirement, and forget its hash."""
+    """Plan for a requirement whose URL is not yet known to have the caller's hash.
+
+    The host is asked first, because people change a URL and forget to update its hash.
+    """
     file = _record_by_url(query, query.sha256)
     download = _download(query, file, HashSource.CALLER, must_ask_host=True)
     plan = _plan_with_fallbacks(query, download)
@@ -351,8 +354,8 @@ def _plan_by_last_download(query: FileQuery, state: FileState) -> FilePlan | Loo
 def _plan_for_pypi_client(query: FileQuery, state: FileState) -> FilePlan | Lookup:
     """Plan for a caller that asks the node in the place of PyPI, as uv does after `dpip setup`."""
     is_pypi_itself = query.has_pypi_upstream and not query.is_replaced
-    if is_pypi_itself and (decision := _plan_by_digest(query, state)):
-        return decision
+    if is_pypi_itself and (plan := _plan_by_digest(query, state)):
+        return plan
     return FilePlan(steps=(SourceKind.OWN_INDEX,), reason="the node's own index answers for PyPI")
 
 
@@ -365,8 +368,8 @@ def _plan_for_listed_host(query: FileQuery, state: FileState) -> FilePlan | Look
     if query.is_private or state.is_closed:
         return FilePlan(steps=(SourceKind.OWN_INDEX,), reason="its project has another source")
     # Upstream may be on this host too, perhaps beside other indexes.
-    may_be_upstreams = state.is_on_upstreams_page or query.is_restricted or query.is_replaced
-    if query.is_at_default_host and may_be_upstreams:
+    may_be_upstream_file = state.is_on_upstreams_page or query.is_restricted or query.is_replaced
+    if query.is_at_default_host and may_be_upstream_file:
         return FilePlan(steps=(SourceKind.OWN_INDEX,), reason="it may be a file of upstream")
     # The page comes first, because it may end a quarantine.
     for lookup in (Lookup.PAGE, Lookup.BLOCK):
@@ -405,7 +408,9 @@ def _plan_for_team_member(query: FileQuery, state: FileState) -> FilePlan | Look
         query, file, HashSource.CALLER, must_ask_host=_must_download_again(query, state)
     )
     plan = _plan_with_fallbacks(query, download)
-    return replace(plan, steps=(SourceKind.OWN_INDEX, download)) if asks_own_index else plan
+    if asks_own_index:
+        return replace(plan, steps=(SourceKind.OWN_INDEX, download))
+    return plan
 
 
 # Who may have the file
@@ -458,7 +463,7 @@ def _record_by_url(query: FileQuery, key: str) -> FileRecord:
 
 
 def _audience(query: FileQuery, file: FileRecord) -> Audience:
-    """Return who may have a file after its download. Readers may see private packages."""
+    """Return who may have a file after its download: the owner, all readers, or everybody."""
     # PyPI ignores credentials, so what its own page lists is public however it was requested.
     if not file.is_shareable and file.index_url != query.pypi_index:
         return Audience.OWNER
@@ -508,8 +513,8 @@ def _why_no_peers(query: FileQuery, file: FileRecord, *, must_ask_host: bool) ->
         # Even a request for its hash would tell peers that this node uses the file.
         return "its project is private"
     if query.kind is RequestKind.MEMBER and query.is_stranger:
-        # Peers are never asked for a private file. So a stranger who is also a peer could tell from
-        # the missing question that a hash is that of a private file.
+        # Peers are never asked for a private file. If they were asked for the others, a stranger
+        # who is also a peer could tell which hashes are private: those that it is not asked for.
         return "a stranger has given its hash"
     if not file.is_verifiable:
         return "only its host can say what it contains"
@@ -530,12 +535,14 @@ def _plan_with_fallbacks(query: FileQuery, download: Download) -> FilePlan:
     elif must_ask_host:
         reason += "; the stored copy is not known to be from this URL"
     if not query.kind.has_proxy:
-        # If a page gives the hash, no other file of this name may take its place.
+        # A snapshot finds a file by its name, so it may stand in only if no hash is known.
         fallbacks = _snapshot_steps(query) if download.hash_source is HashSource.NOBODY else ()
+    elif query.is_offline:
+        fallbacks = ()
     else:
         # The tool may succeed where the node has failed: the host may want credentials, or be
         # slower than the node's time-out.
-        fallbacks = () if query.is_offline else (*_snapshot_steps(query), SourceKind.TOOL)
+        fallbacks = (*_snapshot_steps(query), SourceKind.TOOL)
     return FilePlan(steps=(download, *fallbacks), reason=reason)
 
 
