@@ -101,10 +101,10 @@ def build(
 ) -> CompleteNode:
     """Build the node for the data directory in `settings`. It is not started yet.
 
-    Raises UsageError and the errors of `Stores`.
-
     `launch` says how the node was started, which it needs to reload its settings.
     `supervisor` decides when the background tasks run; by default, each on its own schedule.
+
+    Raises UsageError and the errors of `Stores`.
     """
     # 1. The stores
     # With the setting `database_url`, the driver opens the database and bucket of several servers.
@@ -119,7 +119,7 @@ def build(
 def _build_on(
     stores: Stores, settings: Settings, launch: Launch | None, supervisor: Supervisor | None
 ) -> CompleteNode:
-    """Build the parts of a node, which closes the `stores` when it stops."""
+    """Build a node on open `stores`. The node closes them when it stops."""
     # The team's rules are activated before `Foundation` reads which names are private.
     choose_team(settings, stores)
     foundation = Foundation(settings, stores)
@@ -150,11 +150,11 @@ def _build_on(
     peer_sources = PeerSources(foundation, index, defaults, rules, peer_graph)
     identity_tokens = IdentityTokens(stores.state)
     bucket_pages = open_bucket_pages(foundation, index)
+    # `peer_sources.exchange` downloads files from other nodes. On a member of a team,
+    # `team_source.copies` holds the team server, which caches public pages and files too.
     remote_files: list[RemoteFiles] = [peer_sources.exchange, followed, *team_source.copies]
     if bucket_pages is not None:
         remote_files.append(bucket_pages)
-    # `team_source.copies` is a list with the team server, which caches public pages and files too.
-    # `peer_sources.exchange` downloads files from other nodes.
     extensions = CacheExtensions(
         page_copies=team_source.copies,
         page_in_outage=bucket_pages.page_of if bucket_pages else None,

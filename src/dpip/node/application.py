@@ -101,7 +101,7 @@ class NodeApplication:
         self._settings = LiveSettings(core.settings, launch, appliers)
         for service in extensions.services:
             core.after_reload(service.reload)
-        # Other machines that share the data directory may change the rules. This notices that.
+        # `SharedHome` notices when another machine that shares the data directory changes a rule.
         self.shared_home = SharedHome(core, self._settings, core.reload)
         # These checks refuse all pages and files while the node's rules may be incomplete.
         core.rule_checks.add(self.shared_home.require_current, *extensions.before_packages)
@@ -178,7 +178,7 @@ class NodeApplication:
         ]
 
     def _require_open(self, service: PublicService) -> None:
-        """Raise the `refusal` of a service, unless strangers may use it."""
+        """Raise an error unless a service is open to strangers."""
         settings = self._settings.current
         if service not in open_services(settings, self._extensions.owner_choices()):
             raise refusal(service, settings.public_services)
@@ -251,9 +251,10 @@ class NodeApplication:
             #    the lock of its home ends here.
             # 2. The access control checks its Host header, and whether another web site sent it.
             # 3. The budget limits the memory of large responses that wait for their clients.
-            # 4. Features add theirs. One of several servers applies the changes of the others.
+            # 4. The middleware of features runs. In a team with several servers, it applies the
+            #    changes that the other servers have made.
             # 5. The policy answers 401 if the request has credentials that are not valid.
-            # 6. Features add to the error for an outage what they know of its cause.
+            # 6. If it fails because of an outage, features add the likely cause to the error.
             handler = partial(explaining_outages, self._extensions.explainers, handler)
             handler = policy.with_valid_credentials(handler, self.routes)
             for wrap in self._extensions.middleware:
@@ -267,5 +268,6 @@ class NodeApplication:
         return router(self.routes, policy.protect_route, with_middleware)
 
     async def _answer_if_home_is_ours(self, handler: Handler, request: Request) -> Response:
+        """Call `handler`, but end the node instead if it has lost the lock of its home."""
         self._core.supervisor.before_work()
         return await handler(request)

@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from dpip.simple.page import PageFilter, PageResponse
 
     LiveSettings = Mapping[tuple[str, ...], Callable[[Settings], None]]
-    """Names of settings that need no restart, with the function that applies them."""
+    """Maps the names of settings that need no restart to the function that applies them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -57,7 +57,7 @@ class CacheExtensions:
     file_sources: Sequence[BlobSource] = ()
     """Sources that are asked for a file by its hash, in order, before it is fetched by its URL."""
     file_copies: FileCopies | None = None
-    """A cache that is asked for the metadata and the ranges of upstream's files before upstream."""
+    """A cache that is asked before upstream for metadata files, and for byte ranges of files."""
     peers: Peers | None = None
     """Reports whether the node has peers, or expects to find some soon."""
     metadata_peers: MetadataPeers | None = None
@@ -91,7 +91,9 @@ class ServerExtensions:
     routes anonymous clients may use (`access/public_services.py`).
     """
     blockstore_wrappers: Sequence[Callable[[Blockstore], Blockstore]] = ()
-    """Wrappers that make the block store of readers fall back to another store, such as Kubo's."""
+    """Wrappers that make the store of IPFS blocks fall back to another one, such as Kubo's. They
+    apply only to *readers*, the clients that may see private packages.
+    """
     before_packages: Sequence[Callable[[], Awaitable[None]]] = ()
     """Checks that are awaited before any page or file is served. They refuse by raising."""
 
@@ -99,7 +101,7 @@ class ServerExtensions:
     admin_handlers: Sequence[AdminHandler] = ()
     live_settings: LiveSettings = field(default_factory=dict)
     explainers: Sequence[Explainer] = ()
-    """Objects that are asked for the reason when a command has failed, such as a block."""
+    """Objects that can tell why a command has failed, for example because a release is blocked."""
 
     # Background tasks
     services: Sequence[Service] = ()

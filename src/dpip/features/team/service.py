@@ -118,7 +118,7 @@ class TeamService(Service, Explainer):
             self.as_member.membership.forget_rules()
 
     def start(self, url: str) -> None:
-        """Start the background tasks."""
+        """Start the background tasks of the server role and, on a member, of the member role."""
         self.as_server.start()
         if self.as_member is not None:
             self.as_member.start()
@@ -163,11 +163,11 @@ class TeamService(Service, Explainer):
         return self.as_member.improve(refusal)
 
     def explain_outage(self, error: UpstreamUnavailable) -> UpstreamUnavailable:
-        """Add to an error that the team server is down too, if it is."""
+        """Return the error for an outage, with a note if the team server is down too."""
         return error if self.as_member is None else self.as_member.explain_outage(error)
 
     async def overview(self) -> TeamOverview:
-        """Return all that this node knows of its team. No other node is asked."""
+        """Return what this node knows about its team, without asking any other node."""
         core = self._core
         members = await self.as_server.listed_members()
         return TeamOverview(
@@ -187,7 +187,7 @@ class TeamService(Service, Explainer):
         return await self.overview()
 
     async def status(self) -> TeamStatus | None:
-        """Ask the team server for the rules, and describe the team; None if this is no member."""
+        """Fetch the team's rules and describe the membership; None if the node is not a member."""
         await self._refresh_rules()
         return await self._membership_status()
 

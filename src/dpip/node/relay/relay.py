@@ -1,4 +1,4 @@
-"""The relay: answers a package tool's request in the place of the host that the tool has asked.
+"""The relay answers a package tool's request on behalf of the host to which it was addressed.
 
 dpip runs pip or uv behind a local proxy. When the tool requests `https://index.example/simple/a/`,
 the proxy sends that to the node as `/upstream/index.example/simple/a/`. The part after `/upstream/`
@@ -161,7 +161,7 @@ class Relay:
             return response
         if not f"/upstream/{location}".startswith(INDEX_FOR_LOCKS):
             await self.defaults.load()
-            # Upstream's project of the same name may be a stranger's.
+            # Do not answer from upstream: its project of the same name may be a stranger's.
             if self.defaults.is_page_of_other_index(location):
                 raise ProjectNotFound(
                     f"this node does not relay the index of {location[:200]!r}",
@@ -170,7 +170,7 @@ class Relay:
         return await own_index.answer(http, location)
 
     async def aclose(self) -> None:
-        """Close all connections."""
+        """Close the connections that the relay has opened on behalf of tools."""
         await self.connections.aclose()
 
     def _describe_servers(self, asked: AskedServers) -> str:
@@ -181,7 +181,7 @@ class Relay:
         for server, route in asked.items():
             label = f"the {names[server]} server " if server in names else ""
             parts.append(f"{label}{server.scheme}://{server.host}:{server.port} {route}")
-        # A header cannot have all the characters that a host of a link may have.
+        # The host name in a link may contain characters that are not allowed in a header.
         return quote(", ".join(parts), safe=" ,:/[]")
 
     async def _with_cache_control(self, request: ToolRequest, response: Response) -> Response:
@@ -201,8 +201,7 @@ class Relay:
         if not self.defaults.is_at_public_index(request.location):
             # Only the public index is known never to replace a file.
             return False
-        # A hash from the command may be wrong. The node can notice that only by a digest in the
-        # URL.
+        # The command's hash may be wrong, and only a digest in the URL would reveal that.
         return not request.context.sha256 or DigestPath.of(request.url) is not None
 
     async def _for_named_source(self, http: Request, source: NamedSource, path: str) -> Response:
@@ -218,7 +217,7 @@ class Relay:
         is_private_index = index_name == "private"
         if not self.index.is_private(normalize(name.removesuffix("/"))):
             # If the source has revoked the node's token, the node no longer learns which names are
-            # private. This one may have become private since, so the request is refused then.
+            # private. This name may have become private since, so `check_access` then raises.
             source.check_access()
         pages: PrivateIndex | ExtendedPages
         if is_private_index:
@@ -311,7 +310,7 @@ class Relay:
         raise OtherSource(f"{address.name!r} has another source than {address.root}")
 
     async def _own_page(self, request: ToolRequest, address: PageAddress) -> Response:
-        """Return a page of the node's own index, with which the user has replaced a default one."""
+        """Return the own index's page in place of a default index that the user has replaced."""
         http = request.http
         has_uploads = self.own_index.has_uploads_for(http, request.location, address.name)
         is_canonical_url = request.url == address.url
