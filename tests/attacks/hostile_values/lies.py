@@ -154,7 +154,7 @@ def _as_route_of_another_project(world: Deliveries, liar: Liar) -> Iterator[str]
 
 def _as_former_team(world: Deliveries, liar: Liar, *, is_stored: bool = True) -> Iterator[str]:
     page = liar.page("lamp")[1].decode()
-    member = world.join_team("{}", page, f"{world.upstream.url}lamp/")
+    member = world.join_team("{}", page, f"{world.upstream.url}lamp/", liar.url)
     yield "lamp\n"
     member.stop()
     invitation = os.environ.pop("DPIP_TEAM")

@@ -366,10 +366,10 @@ class Deliveries(contextlib.ExitStack):
         self._only_from_sender()
         self.join_team(text, self.stranger.page("lamp")[1].decode())
 
-    def join_team(self, rules: str, page: str, page_url: str = "") -> LocalNode:
+    def join_team(self, rules: str, page: str, page_url: str = "", index: str = "") -> LocalNode:
         """Start a team server that signs these rules and this page in place of its own.
 
-        Returns the node of the member.
+        It takes files and metadata from `index`, or from upstream. Returns the node of the member.
         """
         sign = protocol.sign
 
@@ -385,7 +385,8 @@ class Deliveries(contextlib.ExitStack):
             return sign(request, answer, key)
 
         self.enter_context(patch.object(protocol, "sign", sign_another))
-        server = self.enter_context(node(self.own / "team", "--index-url", self.upstream.url))
+        index = index or self.upstream.url
+        server = self.enter_context(node(self.own / "team", "--index-url", index))
         invited = dpip("invite", "--json", "--url", server.url, "--home", str(server.home))
         os.environ["DPIP_TEAM"] = json.loads(invited.stdout)["invitation"]
         return self.start_node()

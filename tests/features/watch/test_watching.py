@@ -316,7 +316,8 @@ def test_a_member_hears_of_the_blocks_of_its_team(team, tmp_path, name):
     assert team.run("alice", "outdated", "-r", file) == f"Checked 1 package in {file}"
     team.run("server", "block", "lamp==1.0", "--why", "steals")
     done = team.attempt("alice", "outdated", "-r", file)
-    assert (done.returncode, done.stdout.partition(":")[0]) == (1, "lamp 1.0 is blocked")
+    assert done.returncode == 1
+    assert done.stdout.partition(":")[0] == "lamp 1.0 is blocked by the team server"
 
 
 def test_following_reports_each_change_once(index, tmp_path, monkeypatch):
@@ -340,7 +341,7 @@ def test_following_reports_each_change_once(index, tmp_path, monkeypatch):
     assert [line.partition(":")[0] for line in done.stdout.splitlines()] == [
         "lamp 2.0 is released (locked",
         "desk 1.0 is yanked",
-        "lamp 1.0 is blocked",
+        "lamp 1.0 is blocked by the owner of this node",
     ]
     assert "its earlier contents are watched" in done.stderr
 

@@ -260,8 +260,9 @@ class GuardService(Service, Explainer):
                 self._downloaded |= await asyncio.to_thread(self.alarm_monitor.review, activity)
             except DpipError:
                 # The history may not have been written, so the next review gets this again.
-                self.guard.activity.requests.update(activity.requests)
-                self.guard.activity.downloads.update(activity.downloads)
+                newer = self.guard.activity
+                newer.requests.update(activity.requests)
+                newer.downloads = activity.downloads | newer.downloads
                 raise
 
     async def holdings(self, subject: Subject) -> list[Holding]:

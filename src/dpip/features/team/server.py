@@ -150,12 +150,15 @@ class TeamServer:
         key: PrivateKey,
     ) -> Answer:
         members = self._members
-        member = f"{invitation}, {short_line(query.machine)}"
+        machine = short_line(query.machine)
+        member = f"{invitation}, {machine}"
         is_job = query.machine.startswith(protocol.JOB_PREFIX)
         if secret.startswith(self._identity_tokens.prefix):
             # Such a token tells for certain, even if somebody has the variable CI on a laptop.
             rule = self._identity_tokens.rule_of_job(secret)
             is_job, invitation = rule is not None, rule or invitation
+            if not is_job:
+                member = f"{invitation}, {machine.removeprefix(protocol.JOB_PREFIX)}"
         # A hundred jobs a day would bury the one laptop that lacks the rules.
         listed_as = f"{invitation}, {ALL_JOBS}" if is_job else member
         # A machine that is not listed gets the rules all the same.

@@ -145,7 +145,7 @@ def test_a_snapshot_is_used_from_there(
         service.store, service.pinned = MemoryBlockstore(carried), carried.roots[0]
     home, address = tmp_path / "follower", f"{service.pinned}@{service.url}?token={KEY}"
     done = dpip("snapshot", "use", address, DPIP_HOME=str(home), DPIP_INDEX_URL=index.url)
-    assert (done.returncode, done.stderr) == (0, "")
+    assert (done.returncode, done.stderr) == (0, "Its CID:\n")
     with node(home, "--index-url", "http://127.0.0.1:9/") as follower:
         assert follower.ask(link_to("bulb", follower)).body == BULB.content
 

@@ -107,7 +107,7 @@ class GuardedFiles:
     def _record(self, request: Request, key: str, warning: Notice | None) -> None:
         guard, client = self._main, client_label(request)
         if len(guard.activity.downloads) < MAX_REMEMBERED:
-            guard.activity.downloads.setdefault((key, client), time.time())
+            guard.activity.downloads[key, client] = time.time()
         if warning is not None:
             guard.warnings.append((time.monotonic(), client_address(request), warning))
             log.warning("served by its hash to %s: %s", client, warning.message)
