@@ -424,13 +424,6 @@ def before_index_ends() -> list[Callable[[Settings, str], None]]:
 # `dpip store verify`
 
 
-def on_discarded_archive() -> list[Callable[[Databases, str], None]]:
-    """Return what is called with the SHA-256 of each damaged archive that a repair discards."""
-    from dpip.features.mirror.sync.queue import queue_discarded_archive
-
-    return [queue_discarded_archive]
-
-
 def compare_index(
     settings: Settings,
     index: str,

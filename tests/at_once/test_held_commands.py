@@ -80,8 +80,10 @@ def test_the_result_is_that_of_one_of_the_two_orders(user, index, name, step, ot
 
     assert second.returncode == 0, second.stderr
     assert "Traceback" not in first.stderr
+    # A tool that the node has refused a file keeps its own exit code, as if the block came first.
+    failure = 2 if name == "uv" and "Failed to download" in first.stderr else 1
     if other == "block" and first.returncode:
-        assert first.returncode == 1, first.stderr
+        assert first.returncode == failure, first.stderr
         assert "lamp" in first.stdout + first.stderr
         assert "blocked" in first.stdout + first.stderr
     else:
@@ -91,7 +93,7 @@ def test_the_result_is_that_of_one_of_the_two_orders(user, index, name, step, ot
         checked = Command(command.check).run(user, out)
         assert checked.returncode == 0, checked.stdout + checked.stderr
     if other == "block" and command.installs:
-        assert first.returncode == 1, "the block was made before the install had ended"
+        assert first.returncode == failure, "the block was made before the install had ended"
     assert not user.json("store", "verify")["findings"]
 
 

@@ -24,7 +24,6 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.checks.scan import Report
-    from dpip.store.databases import Databases
     from dpip.tools.uv_bytecode import CompileRequest
 
 
@@ -106,7 +105,6 @@ class CommandTable(ToolAdditions, Protocol):
     def filtered_upstream(
         self, upstream: ConfiguredIndex, home: Path, catalog: Catalog
     ) -> PageFetcher: ...
-    def on_discarded_archive(self) -> list[Callable[[Databases, str], None]]: ...
     def compare_index(
         self,
         settings: Settings,

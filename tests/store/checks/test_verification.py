@@ -4,7 +4,6 @@ import asyncio
 import errno
 import hashlib
 import random
-import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -16,7 +15,6 @@ from tests.store.state.secondaries import secondary_of
 
 from dpip.__main__ import main
 from dpip.archives import RemoteStoreError
-from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.home import Home as HomePaths
 from dpip.ipfs.disk.archives import Archives as Contents
 from dpip.settings import load
@@ -114,13 +112,11 @@ def test_progress_counts_each_archive(home: Home) -> None:
     assert seen == [(1, 3), (2, 3), (3, 3)]
 
 
-def test_repair_queues_the_project_of_a_mirror(home: Home) -> None:
-    (home.settings.home / "mirror.toml").write_text("[mirror]\n")
+def test_repair_forgets_an_archive_that_it_cannot_restore(home: Home) -> None:
     sha256 = home.store("thing")
     home.path(sha256).write_bytes(b"rot")
     assert main(["store", "verify", "--repair", "--home", str(home.settings.home)]) == 0
     assert home.catalog.archive(sha256) is None
-    assert [one.name for one in SyncQueue(home.catalog).due(time.time(), 9)] == ["thing"]
     assert not home.verify().findings
 
 

@@ -60,8 +60,8 @@ def archives_of(catalog: Catalog, name: str) -> list[ArchiveRecord]:
 class Scan:
     """Checks a home, and adds to a `report`. With `quick`, no archive is hashed.
 
-    `on_checked` gets the name of each archive, and `on_discard` the SHA-256 of each lost one that a
-    repair has removed. The archives whose SHA-256 is `skipped` have been reported already.
+    `on_checked` gets the name of each archive. The archives whose SHA-256 is `skipped` have been
+    reported already.
     """
 
     def __init__(
@@ -74,7 +74,6 @@ class Scan:
         repair: bool,
         skipped: Container[str],
         on_checked: Callable[[str], object],
-        on_discard: Callable[[str], object],
     ) -> None:
         self._catalog = databases.catalog
         self._state = databases.state
@@ -85,7 +84,6 @@ class Scan:
         self._deep = not quick
         self._repair = repair
         self._on_checked = on_checked
-        self._on_discard = on_discard
         self.checked: set[str] = set()
         """The SHA-256 of the archives that `projects` has checked."""
         self.has_unread_files = False
@@ -193,7 +191,6 @@ class Scan:
             self._contents.remove(sha256)
         self._catalog.drop_archive(sha256).result()
         self._discarded.add(sha256)
-        self._on_discard(sha256)
         advice = _IF_PINNED if is_pinned else "it will be downloaded again"
         return replace(finding, detail=f"{finding.detail}; {advice}", repaired=not is_pinned)
 

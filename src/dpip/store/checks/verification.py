@@ -34,20 +34,13 @@ def verify(
     repair: bool = False,
     progress: Callable[[int, int, str], object] = lambda *_: None,
     block_progress: Callable[[int, int], object] = lambda *_: None,
-    on_discard: Sequence[Callable[[Databases, str], None]] = (),
 ) -> Report:
     """Check the projects `names` of a home, else all. With `quick`, no archive is hashed.
 
     `block_progress` counts the bytes of uploads and of blocks; then `progress` counts archives.
-    The functions in `on_discard` get the SHA-256 of each archive that a `repair` cannot restore.
     Raises UsageError, and the errors of opening a home.
     """
     with Databases(settings.home) as databases:
-
-        def notify_of_discard(sha256: str) -> None:
-            for notify in on_discard:
-                notify(databases, sha256)
-
         report = Report()
         _check_copy(databases, report)
         reported = _check_uploads(databases, names, report, block_progress, quick=quick)
@@ -66,7 +59,6 @@ def verify(
                 repair=repair,
                 skipped=reported,
                 on_checked=lambda name: progress(total, report.archives, name),
-                on_discard=notify_of_discard,
             )
             if names:
                 scan.projects(names)

@@ -98,6 +98,20 @@ def test_only_changed_projects_are_requested(follower: Follower) -> None:
     assert len(follower.listed("b")) == 2
 
 
+def test_a_removed_file_is_replaced_although_its_serial_is_unchanged(follower: Follower) -> None:
+    follower.release("a", "1.0", 1)
+    follower.release("b", "1.0", 2)
+    follower.sync()
+    catalog, asked = follower.mirror.catalog, follower.mirror.index.asked
+    [file] = catalog.files("a")
+    follower.mirror.archives.delete(file.sha256)
+    catalog.drop_archive(file.sha256).result()
+    assert not coverage(catalog).complete
+    assert follower.sync().files == 1
+    assert coverage(catalog).complete
+    assert (asked["a"], asked["b"]) == (2, 1)
+
+
 def test_without_serials_every_page_is_revalidated(follower: Follower) -> None:
     follower.release("a", "1.0")
     follower.sync()

@@ -77,7 +77,6 @@ def run(args: argparse.Namespace) -> int:
                 repair=args.repair,
                 progress=progress.show,
                 block_progress=blocks.show,
-                on_discard=command_table.on_discarded_archive(),
             )
         else:
             report, lines = command_table.compare_index(

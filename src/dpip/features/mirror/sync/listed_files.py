@@ -31,11 +31,16 @@ def listed_totals(catalog: Catalog) -> tuple[int, int, int, int]:
     return files, int(size), stored, int(stored_size)
 
 
+def incomplete_projects(catalog: Catalog, limit: int = -1) -> list[str]:
+    """Return the projects that list a file which is not stored: up to `limit`, by default all."""
+    query = f"SELECT DISTINCT name FROM {_WITH_ARCHIVES} AND sha256 IS NULL LIMIT ?"
+    return sorted(name for (name,) in catalog.read(query, catalog.index_url, limit))
+
+
 def missing_files(catalog: Catalog, limit: int) -> list[FileRecord]:
     """Return up to `limit` listed files that are not stored."""
-    query = f"SELECT DISTINCT name FROM {_WITH_ARCHIVES} AND sha256 IS NULL LIMIT ?"
     missing: list[FileRecord] = []
-    for (name,) in sorted(catalog.read(query, catalog.index_url, limit)):
+    for name in incomplete_projects(catalog, limit):
         if len(missing) < limit:
             files = catalog.files(name)
             stored = catalog.stored_keys(file.key for file in files)

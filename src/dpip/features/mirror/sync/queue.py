@@ -5,12 +5,11 @@ An interrupted sync continues with the remaining projects.
 
 from __future__ import annotations
 
-import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from dpip.features.mirror.sync.due import FollowedProject, SyncItem
-from dpip.features.mirror.sync.listed_files import listed_totals
+from dpip.features.mirror.sync.listed_files import incomplete_projects, listed_totals
 
 if TYPE_CHECKING:
     import sqlite3
@@ -18,7 +17,6 @@ if TYPE_CHECKING:
     from concurrent.futures import Future
 
     from dpip.store.catalog.catalog import Catalog
-    from dpip.store.databases import Databases
 
 
 CHUNK = 1000
@@ -53,6 +51,14 @@ class SyncQueue:
         rows = self._catalog.read("SELECT min(due_at) FROM followed WHERE due_at IS NOT NULL")
         due: float | None = rows[0][0]
         return due
+
+    def incomplete(self) -> list[SyncItem]:
+        """Return the projects that are not due, although some of their files are not stored."""
+        names = incomplete_projects(self._catalog)
+        done = (
+            row for name in names for row in self._read("WHERE name=? AND due_at IS NULL", name)
+        )
+        return [SyncItem(project.name, project.serial, project.listed) for project in done]
 
     def failing(self, limit: int) -> list[FollowedProject]:
         """Return projects that failed and will be retried, most failures first."""
@@ -172,11 +178,3 @@ def coverage(catalog: Catalog) -> Coverage:
         gone=dict(gone),
         serial=int(serial) if serial else None,
     )
-
-
-def queue_discarded_archive(databases: Databases, sha256: str) -> None:
-    """Have the next sync of a mirror download an archive again, though its page is unchanged."""
-    if databases.home.mirror_config.is_file():
-        catalog = databases.catalog
-        projects = sorted({file.project for file in catalog.files_with_hash(sha256)})
-        SyncQueue(catalog).add(list(map(SyncItem, projects)), time.time()).result()

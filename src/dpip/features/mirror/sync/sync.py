@@ -151,6 +151,7 @@ class Sync:
         await patiently(self.plan, self._patience)
         try:
             await self.work()
+            await self._replace_lost_files()
         except HostBusy as busy:
             self.round.problems.append(f"{busy.message}; the next sync continues")
         # They store attestations, for example, and the node may be stopped right after the sync.
@@ -199,6 +200,16 @@ class Sync:
             for task in running.values():
                 task.cancel()
             await asyncio.gather(*running.values(), return_exceptions=True)
+
+    async def _replace_lost_files(self) -> None:
+        """Update the projects whose files were removed, as by `store gc` or by a repair.
+
+        That may have happened before or during this sync, and upstream's serials do not show it.
+        """
+        if projects := await asyncio.to_thread(self._queue.incomplete):
+            await asyncio.wrap_future(self._queue.add(projects, self._now()))
+            self.round.planned += len(projects)
+            await self.work()
 
     async def _wait(self) -> bool:
         """Wait for the next retry; return False if it is too far away."""
