@@ -17,6 +17,7 @@ import os
 import signal
 import sys
 import sysconfig
+from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
 import loopback_only
@@ -24,9 +25,6 @@ import private_home
 import pytest
 from hypothesis import HealthCheck, settings
 from tests.lib import programs, warm_start
-
-from dpip.features import DATABASE_DRIVER
-from dpip.settings import register_driver
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
@@ -52,8 +50,13 @@ os.environ["DPIP_TIMEOUTS"] = (
     "all=3600,index_retry=0.01,transport_retry=0.01,silent_server=0,bucket_check=0"
 )
 
-# Tests open the store without passing any of dpip's entry points.
-register_driver(DATABASE_DRIVER)
+# Tests open the store without passing any of dpip's entry points. Those of `ipfs/` also run
+# without dpip.
+if find_spec("dpip"):
+    from dpip.features import DATABASE_DRIVER
+    from dpip.settings import register_driver
+
+    register_driver(DATABASE_DRIVER)
 
 _may_start_processes = True
 

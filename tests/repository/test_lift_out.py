@@ -23,7 +23,7 @@ LEAN = [
 ]
 NAME = "lifted"
 BASE_MODULES = [
-    *("backoff", "debug_log", "errors", "handlers.turns", "packages.hashes"),
+    *("backoff", "debug_log", "errors", "handlers.turns", "packages.hashes", "timeouts"),
     *("http.errors", "http.pauses", "http.pool"),
     # Errors hide the secrets of URLs with these.
     *("archive_suffixes", "secrets.token_shapes", "secrets.url_secrets"),

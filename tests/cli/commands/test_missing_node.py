@@ -274,6 +274,12 @@ def test_with_rules_no_tool_bypasses_an_uninstalled_node(
     assert "dpip setup --undo" in done.stderr
 
 
+def stop_as_systemd(pid_file: Path) -> str:
+    """Return shell code that sends SIGTERM to a service, and waits until it has ended."""
+    pid = f"$(cat {pid_file})"
+    return f"kill {pid}; while ps -o stat= -p {pid} | grep -qv Z; do sleep 0.05; done"
+
+
 @pytest.mark.full
 def test_a_changed_setting_restarts_the_service(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -283,7 +289,7 @@ def test_a_changed_setting_restarts_the_service(
     (tmp_path / "bin" / "systemctl").write_text(f"""#!/bin/sh
         case "$*" in
             *show*) cat {tmp_path}/pid;;
-            *stop*) {" ".join(DPIP)} node stop;;
+            *stop*) {stop_as_systemd(tmp_path / "pid")};;
             *) {" ".join(DPIP)} node run --port 0 > /dev/null 2>&1 & echo $! > {tmp_path}/pid;;
         esac""")
     services.start(unit)
@@ -306,7 +312,7 @@ def test_a_restart_gives_the_service_the_proxy_of_the_new_network(
     (tmp_path / "bin" / "systemctl").write_text(f"""#!/bin/sh
         case "$*" in
             *MainPID*) cat {tmp_path}/pid;;
-            *stop*|*disable*) {" ".join(DPIP)} node stop;;
+            *stop*|*disable*) {stop_as_systemd(tmp_path / "pid")};;
             *enable*|*start*)
                 unset HTTPS_PROXY https_proxy
                 eval "$(sed -n 's/^Environment=/export /p' {unit})"
