@@ -54,11 +54,11 @@ class SyncQueue:
 
     def incomplete(self) -> list[SyncItem]:
         """Return the projects that are not due, although some of their files are not stored."""
-        names = incomplete_projects(self._catalog)
-        done = (
-            row for name in names for row in self._read("WHERE name=? AND due_at IS NULL", name)
-        )
-        return [SyncItem(project.name, project.serial, project.listed) for project in done]
+        return [
+            SyncItem(name, listed=project.listed)
+            for name in incomplete_projects(self._catalog)
+            for project in self._read("WHERE name=? AND due_at IS NULL", name)
+        ]
 
     def failing(self, limit: int) -> list[FollowedProject]:
         """Return projects that failed and will be retried, most failures first."""

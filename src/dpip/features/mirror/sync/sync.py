@@ -14,6 +14,8 @@ then
    peers;
 3. marks the project as done, or as failed with a time for the next attempt.
 
+At the end, projects that have lost a stored file go through these steps again.
+
 The steps return the reason for a failure as text, which is empty after a success.
 """
 
