@@ -109,4 +109,5 @@ def test_uv_locks_again_with_indexes_that_lack_a_package(world: AirGap) -> None:
         # The company's old 404 would send uv to PyPI, where a stranger may own the linked name.
         stopped = machine.run("dpip run -- uv version --no-sync 2", fails=True)
         assert f"{COMPANY}/simple/{OUTSIDER}/ cannot be fetched" in stopped
+        assert "`dpip config set offline on`" in stopped
         machine.run("dpip config set offline on; dpip run -- uv version --no-sync 2")

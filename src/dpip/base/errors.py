@@ -77,6 +77,12 @@ class DpipError(Exception):
         vars(copy).update(vars(self), headers=self.headers | headers)
         return copy
 
+    def with_hint(self, hint: str) -> Self:
+        """Return a copy of this error that gives other advice."""
+        copy = self.with_headers({})
+        copy.hint = hide_secrets(hint)
+        return copy
+
     def renamed(self, old: str, new: str) -> Self:
         """Return a copy of this error that is about the project or file `new` in place of `old`."""
         copy = self.with_headers({})

@@ -61,7 +61,7 @@ from dpip.cache.pages.older_pages import (
 )
 from dpip.cache.pages.quarantines import contradicts_quarantine, last_quarantine
 from dpip.cache.pages.received import ReceivedContent
-from dpip.cache.pages.stored_refusals import may_repeat, repeated_refusal
+from dpip.cache.pages.stored_refusals import outage_error
 from dpip.cache.pages.storing import store_page
 from dpip.cache.protocols import ONLY_FILES_AT, is_filtering
 from dpip.simple.answers import IndexAnswer
@@ -90,7 +90,7 @@ if TYPE_CHECKING:
     from dpip.cache.pages.clients import NodeClient, PageClient
     from dpip.cache.pages.writes import PageWrites
     from dpip.simple.client import Fetched
-    from dpip.simple.page import PageContent
+    from dpip.simple.page import PageContent, Validators
     from dpip.store.catalog.catalog import Catalog
 
 log = logging.getLogger(__name__)
@@ -458,9 +458,7 @@ class PageCache:
         cache, (record, content) = fallback
         if content is None:
             index_urls = {known.catalog.index_url for known in (self, *lookup.fallback_caches)}
-            if not await asyncio.to_thread(may_repeat, self.catalog, record, index_urls):
-                raise otherwise
-            raise repeated_refusal(record)
+            raise await asyncio.to_thread(outage_error, self.catalog, record, index_urls, otherwise)
         return Page(lookup.name, content, cache.catalog.index_url, is_stale=True, is_outage=True)
 
     def _fallback(self, lookup: _Lookup) -> _Fallback | None:
@@ -486,18 +484,9 @@ class PageCache:
     # Storing the answer
 
     async def _fetch_and_store(self, lookup: _Lookup) -> Page:
-        """Ask the index, and store its answer."""
-        name, client, stored = lookup.name, lookup.client, lookup.stored
-        # With the stored page's ETag or date, the index can answer "304 Not Modified".
-        validators = None
-        if stored and stored.content and client.can_use(stored.content):
-            # If the last write has failed, the stored validators belong to an earlier page.
-            if not self.catalog.is_unsaved(name):
-                validators = stored.record.validators
-            if contradicts_quarantine(self.catalog, stored.record):
-                # The stored page disagrees with the node's record of a quarantine (PEP 792). Only
-                # a whole page can begin or end one, so a 304 would not help.
-                validators = None
+        """Ask the index for a page, store its answer, and return the page."""
+        name, client = lookup.name, lookup.client
+        validators = self._validators(lookup)
         if client.is_tool and self.client.index is not None:
             validators = self.client.index.as_condition(validators)
         self.requests += 1
@@ -530,8 +519,21 @@ class PageCache:
             is_stale=answer.stale,
             is_outage=answer.is_outage,
             cookies=cookies,
-            fresh_for=min(lookup.client.policy.max_age, max_age),
+            fresh_for=min(client.policy.max_age, max_age),
         )
+
+    def _validators(self, lookup: _Lookup) -> Validators | None:
+        """Return the stored page's ETag and date, or None if "304 Not Modified" would not do."""
+        stored = lookup.stored
+        if not (stored and stored.content and lookup.client.can_use(stored.content)):
+            return None
+        if self.catalog.is_unsaved(lookup.name):
+            # The last write has failed, so the stored validators belong to an earlier page.
+            return None
+        if contradicts_quarantine(self.catalog, stored.record):
+            # Only a whole page can begin or end a quarantine.
+            return None
+        return stored.record.validators
 
     async def _confirm(self, lookup: _Lookup, fetched: Fetched) -> Page:
         """Record that the index has answered "304 Not Modified", and return the stored page."""

@@ -8,18 +8,27 @@ from dpip.base.pip.indexes import is_public_index
 from dpip.cache.pages.clients import IndexRefusal
 from dpip.simple.answers import IndexResponse, PastRefusal, Stored, holds_in_outage, judge
 from dpip.simple.page import PageResponse
+from dpip.simple.repository import NoResponse, UpstreamUnavailable
 from dpip.store.catalog import absences
 from dpip.store.catalog.url_contents import LINKS
 
 if TYPE_CHECKING:
     from collections.abc import Collection
 
+    from dpip.base.errors import DpipError
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.records import PageRecord
 
+_OFFLINE_HINT = (
+    "this index did not have the project when it last answered; check the network, or run"
+    " `dpip config set offline on` to work with what is stored"
+)
 
-def may_repeat(catalog: Catalog, record: PageRecord, index_urls: Collection[str]) -> bool:
-    """Return whether a stored refusal holds in an outage. Blocks.
+
+def outage_error(
+    catalog: Catalog, record: PageRecord, index_urls: Collection[str], outage: DpipError
+) -> DpipError:
+    """Return the refusal in `record` if it still holds, and else the error `outage`. Blocks.
 
     `index_urls` are the keys under which the catalog has the pages of that index.
     """
@@ -29,10 +38,16 @@ def may_repeat(catalog: Catalog, record: PageRecord, index_urls: Collection[str]
         is_of_pypi=is_public_index(record.origin),
         is_moved_link_page=record.name == LINKS and bool(record.location),
     )
-    return holds_in_outage(past)
+    if holds_in_outage(past):
+        return _repeated_refusal(record)
+    is_unreachable = outage.hint in {UpstreamUnavailable.default_hint, NoResponse.default_hint}
+    if is_unreachable and not past.was_listed:
+        # An offline node downloads nothing, so a stranger's package cannot come in that way.
+        return outage.with_hint(_OFFLINE_HINT)
+    return outage
 
 
-def repeated_refusal(record: PageRecord) -> IndexRefusal:
+def _repeated_refusal(record: PageRecord) -> IndexRefusal:
     """Return the error that gives a tool a stored refusal again."""
     headers = {"location": record.location} if record.location else {}
     response = PageResponse(f"{record.origin}{record.name}/", record.http_status, headers)
