@@ -175,6 +175,23 @@ def open_node_session(
         debug_log.debug("starting no node, because its data directory would be deleted")
         yield NodeSession(user_environ, connection_settings)
         return
+    with _session_with_node(
+        command, settings, node, report, additions, connections=connection_settings
+    ) as session:
+        yield session
+
+
+@contextlib.contextmanager
+def _session_with_node(
+    command: ToolCommand,
+    settings: Settings,
+    node: _NodeFacts,
+    report: ProxyReport,
+    additions: ToolAdditions,
+    *,
+    connections: ToolSettings,
+) -> Iterator[NodeSession]:
+    """Yield the session of a command whose node runs. These are steps 3 and 4."""
     _note_snapshots(command, node, report)
     choices = _choose_routing(command, settings, node, is_recording=report.is_recording)
     run = ToolRun(
@@ -199,26 +216,14 @@ def open_node_session(
         stack.callback(_wait_until_stored, settings, report, time.time())
         stack.callback(_store_files_from_pip_cache, command, settings, report)
         routing = _make_routing(
-            run, node, choices, access=access, connections=connection_settings, report=report
+            run, node, choices, access=access, connections=connections, report=report
         )
-        other_urls = [*choices.direct_indexes, *choices.find_links]
-        if node.tools_may_know_url or node.plan["has_routes"] or report.is_recording:
-            # Tools may get the node's own URL from their settings, or as a link. Those requests
-            # must pass the proxy too, which notes what they fetch, and adds the token.
-            other_urls.append(access.url)
-        proxy_options = ProxyOptions(
-            other_urls=other_urls,
-            # `expects_tools` says whether to treat a client that the proxy cannot identify as a
-            # package tool. Either mistake has a cost: a package tool would bypass the cache, the
-            # rules and offline mode, and any other program might fail.
-            expects_tools=command.tool.is_known or run.has_rules or access.is_offline,
-            may_run_long=command.runs_other_programs,
-        )
-        certificate_folder = home.tools
+        options = _proxy_options(run, node, choices, access)
+        certificate_folder = Home(settings.home.absolute()).tools
 
         def start_proxy(may_fork: bool) -> Mapping[str, str]:
             proxy = running_proxy(
-                routing, certificate_folder, user_environ, proxy_options, at_end, may_fork=may_fork
+                routing, certificate_folder, command.environ, options, at_end, may_fork=may_fork
             )
             # `wait_notices` has a thread, and the proxy is not forked while a second thread runs.
             wait_notices.stop(wait=True)
@@ -231,8 +236,8 @@ def open_node_session(
             environ |= stack.enter_context(_git_variables(command, settings, node, report))
             return environ | run.variables
 
-        environ = {**user_environ, **run.variables}
-        yield NodeSession(environ, connection_settings, routing, start_proxy)
+        environ = {**command.environ, **run.variables}
+        yield NodeSession(environ, connections, routing, start_proxy)
 
 
 # Asking the node
@@ -442,6 +447,25 @@ def _node_access(command: ToolCommand, node: _NodeFacts, settings: Settings) -> 
         writes_pylock=_writes_pylock(command),
         host_names=settings.allowed_hosts,
         public_index=public_index,
+    )
+
+
+def _proxy_options(
+    run: ToolRun, node: _NodeFacts, choices: _RoutingChoices, access: NodeAccess
+) -> ProxyOptions:
+    """Return how the proxy treats the requests and programs that the routing does not cover."""
+    other_urls = [*choices.direct_indexes, *choices.find_links]
+    if node.tools_may_know_url or node.plan["has_routes"] or run.report.is_recording:
+        # Tools may get the node's own URL from their settings, or as a link. Those requests
+        # must pass the proxy too, which notes what they fetch, and adds the token.
+        other_urls.append(access.url)
+    return ProxyOptions(
+        other_urls=other_urls,
+        # `expects_tools` says whether to treat a client that the proxy cannot identify as a
+        # package tool. Either mistake has a cost: a package tool would bypass the cache, the
+        # rules and offline mode, and any other program might fail.
+        expects_tools=run.command.tool.is_known or run.has_rules or access.is_offline,
+        may_run_long=run.command.runs_other_programs,
     )
 
 
