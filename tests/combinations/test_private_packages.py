@@ -97,3 +97,28 @@ def test_an_upload_has_no_url_unless_the_node_is_named(world, state):
     user.run("dpip config set public_url https://packages.example")
     lock = user.run("dpip resolve -q acme --format pylock")
     assert hosts(user, lock) == {"packages.example"}
+
+
+@pytest.mark.full_except("https://packages.example")
+@pytest.mark.parametrize("public", ["https://packages.example", "https://corp.example:81/dpip/"])
+def test_the_owner_uses_files_that_name_the_public_url(world, public):
+    user = fresh(world)
+    user.run(f"dpip config set public_url {public}; dpip node start")
+    upload_acme(user, f"http://127.0.0.1:{user.run('dpip config get port').strip()}")
+    public = public.rstrip("/")
+    project = "[project]\nname = 'room'\nversion = '1'\nrequires-python = '>=3.11'\n"
+    user.write({"pyproject.toml": project})
+    user.run(f"dpip run -- uv add --index team={public}/private/ acme")
+    user.run("dpip run -- uv add lamp")
+    lock = user.files()["uv.lock"]
+    assert f'registry = "{public}/private/"' in lock
+    assert f'url = "{public}/files/' in lock
+    assert f"https://{PUBLIC}/simple" in lock
+    assert "+ acme==1.0" in user.run("rm -r .venv; dpip run -- uv sync --locked --no-cache")
+
+    user.run("dpip resolve acme lamp --emit-index-url -o requirements.txt")
+    assert f"--index-url {public}/simple/" in user.files()["requirements.txt"]
+    user.run("dpip resolve acme lamp -o pylock.toml")
+    for file in ("requirements.txt", "pylock.toml"):
+        install = f"rm -rf ~/target; dpip install --target ~/target -r {file}"
+        assert "acme-1.0" in user.run(install)

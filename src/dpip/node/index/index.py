@@ -54,22 +54,26 @@ class NamedSource:
 
     def path_of(self, url: str) -> str | None:
         """Return the path of a URL of this source, below `/simple/`, `/private/` or `/files/`."""
-        return self._below(url, self.url)
+        return path_on_server(url, self.url)
 
     def path_at(self, location: str) -> str | None:
         """Return the same for a location, which is "host/path"."""
-        return self._below(location, location_of(self.url)) if self.url else None
+        return path_on_server(location, location_of(self.url)) if self.url else None
 
     @property
     def private_url(self) -> str:
         """The URL of the index that has only its own names."""
         return self.url and f"{self.url.removesuffix('/simple/')}/private/"
 
-    @staticmethod
-    def _below(text: str, index: str) -> str | None:
-        path = text.removeprefix(index.removesuffix("/simple/"))
-        is_below = path != text and path.startswith(("/simple/", "/private/", "/files/"))
-        return path if is_below else None
+
+def path_on_server(url: str, server: str) -> str | None:
+    """Return the path of a page or file of a dpip server, or None if `url` is not one.
+
+    `server` is the server's base URL, with or without `/simple/`.
+    """
+    path = url.removeprefix(server.removesuffix("/simple/"))
+    is_below = path != url and path.startswith(("/simple/", "/private/", "/files/"))
+    return path if is_below else None
 
 
 class UpstreamLayer:

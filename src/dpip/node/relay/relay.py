@@ -40,6 +40,7 @@ from dpip.ipc.relay_protocol import ASKED_SERVERS, OWN_SOURCE, RELAY, RelayConte
 from dpip.node.access.sessions import has_token
 from dpip.node.index.default_indexes import project_in_json_api
 from dpip.node.index.extended_pages import ExtendedPages
+from dpip.node.index.index import path_on_server
 from dpip.node.index.private_index import PrivateIndex, require_credentials
 from dpip.node.relay.errors import NotForPackages, OtherSource, UnreadableCommand
 from dpip.node.relay.files.model import RequestKind
@@ -49,6 +50,7 @@ from dpip.node.relay.verification import require_verified
 from dpip.simple.names import normalize
 from dpip.simple.page import LOCKED_FILES
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
+from dpip.simple.routing import PRIVATE
 from dpip.simple.server import agent_of, page_request
 from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.url_contents import LINKS
@@ -99,6 +101,8 @@ class Relay:
     """Answers clients without a proxy for the hosts in the setting `public_hosts`."""
     command_start: CommandStart
     """Tells a command what its proxy has to know before the tool starts."""
+    public_url: str
+    """The URL by which other machines know this node, without a final slash; "" if it has none."""
 
     async def answer(self, http: Request, location: str) -> Response:
         """Answer a request for `/upstream/<location>`, from a proxy or from any other client.
@@ -156,7 +160,7 @@ class Relay:
             if path := source.path_at(location):
                 if not own_index.is_reader:
                     return await require_credentials(http)
-                return await self._for_named_source(http, source, path)
+                return await self._for_server(http, source, path)
         if response := await self.public_hosts.answer(http, location, own_index):
             return response
         if not f"/upstream/{location}".startswith(INDEX_FOR_LOCKS):
@@ -204,8 +208,8 @@ class Relay:
         # The command's hash may be wrong, and only a digest in the URL would reveal that.
         return not request.context.sha256 or DigestPath.of(request.url) is not None
 
-    async def _for_named_source(self, http: Request, source: NamedSource, path: str) -> Response:
-        """Answer a request for the URL of one of the node's sources, such as the team server.
+    async def _for_server(self, http: Request, source: NamedSource | None, path: str) -> Response:
+        """Answer a request for the URL of a source such as the team server, or else `public_url`.
 
         The node answers in its place, because it has the token for it and may have stored files.
         `path` is `/files/KEY/FILENAME`, `/simple/NAME/` or `/private/NAME/`.
@@ -215,27 +219,31 @@ class Relay:
             return await self.own_index.serve_file(http, key, filename)
         _, index_name, name = path.split("/", 2)
         is_private_index = index_name == "private"
-        if not self.index.is_private(normalize(name.removesuffix("/"))):
+        if source and not self.index.is_private(normalize(name.removesuffix("/"))):
             # If the source has revoked the node's token, the node no longer learns which names are
             # private. This name may have become private since, so `check_access` then raises.
             source.check_access()
         pages: PrivateIndex | ExtendedPages
         if is_private_index:
-            pages = PrivateIndex(self.own_pages, self.index.routes, source.name)
+            pages = PrivateIndex(self.own_pages, self.index.routes, source.name if source else "")
         else:
             pages = ExtendedPages(self.own_pages, self.index.routes)
         # A placeholder is a made-up wheel by which a page tells a tool why a release is withheld.
         response = await self.own_pages.rendered.answer(
             pages, http, name, with_placeholders=is_private_index
         )
-        response.headers[OWN_SOURCE] = source.name
+        response.headers[OWN_SOURCE] = source.name if source else PRIVATE
         return response
 
     async def _answer(self, request: ToolRequest) -> Response:
         """Pass a request from the owner's proxy to the handler for its kind of URL."""
+        url = f"{request.context.scheme}://{request.location}"
         for source in self.index.named_sources.values():
-            if path := source.path_of(f"{request.context.scheme}://{request.location}"):
-                return await self._for_named_source(request.http, source, path)
+            if path := source.path_of(url):
+                return await self._for_server(request.http, source, path)
+        if path := path_on_server(url, self.public_url):
+            # The team's projects name this node by that URL, and its owner works on them too.
+            return await self._for_server(request.http, None, path)
         if request.context.is_direct:
             # The URL is a requirement, as in `lamp @ URL`, or is from a page of --find-links.
             return await self.files.answer(request, RequestKind.DIRECT_URL, self.own_index)
