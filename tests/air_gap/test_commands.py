@@ -185,6 +185,10 @@ def test_what_uv_has_taken_from_its_cache_gets_a_warning_and_true_advice(world: 
     world.network.is_down = True
     warning = "only stored releases were offered, and the newest were lamp 1.0 (the index has 2.0)"
     assert warning in laptop.run("dpip run -- uv pip install --reinstall lamp")
+    laptop.write({"pins.txt": "Lamp == 1.0\n"})
+    for pinned in ("lamp==1.0", "-r pins.txt"):
+        assert warning not in laptop.run(f"dpip install --force-reinstall {pinned}")
+    assert warning in laptop.run("dpip install --force-reinstall 'lamp==1.*'")
     said = laptop.run("dpip run -- sh install.sh", fails=True)
     assert warning in said
 

@@ -24,6 +24,8 @@ import time
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
+    from collections.abc import Collection
+
     from dpip.base.git.sources import GitSource
 
 MAX_NAMED = 5
@@ -136,6 +138,11 @@ class ProxyReport:
         """Merge in the notes that `encode` has returned in the proxy's process."""
         for key, values in json.loads(notes).items():
             getattr(self, key).update(values)
+
+    def forget_older_releases_of(self, projects: Collection[str]) -> None:
+        """Drop the notes in `older_releases` about some projects, by their normalized names."""
+        notes = self.older_releases.copy()
+        self.older_releases = {note for note in notes if note.split()[0] not in projects}
 
     def lines(self, failure: str = "") -> list[str]:
         """Return a line for each kind of note. `failure` is why the command failed, if known."""
