@@ -59,7 +59,7 @@ COMMANDS: dict[str, tuple[str, str]] = {
     "status": ("cli.commands.status", "Show the status of the node"),
     "node": (
         "cli.commands.node.process",
-        "Start, stop or back up the node; show its log or its web page",
+        "Start, stop or back up the node; show its logs or its web page",
     ),
     "node open": ("features.web.commands", "Open the node's web page in a browser"),
     "node migrate": (
