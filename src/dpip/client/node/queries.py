@@ -104,7 +104,7 @@ def proxy_plan(home: Path, url: str, headers: Mapping[str, str]) -> ProxyPlan:
 def _require_key(answer: Mapping[str, object], key: str) -> None:
     """Raise NotRunning if an answer of `/upstream/` lacks a key, as an error response does."""
     if key not in answer:
-        hint = f"if it is of an earlier version, {RESTART_HINT}"
+        hint = str(answer.get("hint") or RESTART_HINT)
         raise NotRunning(
             f"the node does not know its index: {answer.get('message', 'no answer')}", hint=hint
         )
