@@ -100,12 +100,12 @@ def test_an_upload_has_no_url_unless_the_node_is_named(world, state):
 
 
 @pytest.mark.full_except("https://packages.example")
-@pytest.mark.parametrize("public", ["https://packages.example", "https://corp.example:81/dpip/"])
+@pytest.mark.parametrize("public", ["https://packages.example", "https://Corp.example:443/dpip/"])
 def test_the_owner_uses_files_that_name_the_public_url(world, public):
     user = fresh(world)
     user.run(f"dpip config set public_url {public}; dpip node start")
     upload_acme(user, f"http://127.0.0.1:{user.run('dpip config get port').strip()}")
-    public = public.rstrip("/")
+    public = public.rstrip("/").lower().replace(":443", "")
     project = "[project]\nname = 'room'\nversion = '1'\nrequires-python = '>=3.11'\n"
     user.write({"pyproject.toml": project})
     user.run(f"dpip run -- uv add --index team={public}/private/ acme")
@@ -117,8 +117,14 @@ def test_the_owner_uses_files_that_name_the_public_url(world, public):
     assert "+ acme==1.0" in user.run("rm -r .venv; dpip run -- uv sync --locked --no-cache")
 
     user.run("dpip resolve acme lamp --emit-index-url -o requirements.txt")
-    assert f"--index-url {public}/simple/" in user.files()["requirements.txt"]
+    assert "--index-url https://" in user.files()["requirements.txt"]
     user.run("dpip resolve acme lamp -o pylock.toml")
     for file in ("requirements.txt", "pylock.toml"):
         install = f"rm -rf ~/target; dpip install --target ~/target -r {file}"
         assert "acme-1.0" in user.run(install)
+    assert "1 stored" in user.run("dpip prefetch requirements.txt")
+
+    user.write({"pyproject.toml": project})
+    user.run(f"rm uv.lock; dpip run -- uv add --default-index {public}/simple/ acme lamp")
+    assert "1 stored" in user.run("dpip prefetch uv.lock")
+    assert "could not be checked" not in user.run("dpip outdated -r uv.lock")

@@ -9,6 +9,7 @@ whoever reads an index from settings, or writes a URL into a file, asks `OwnUrls
 from __future__ import annotations
 
 import socket
+from functools import lru_cache
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
@@ -49,6 +50,8 @@ class OwnUrls(NamedTuple):
     team: str = ""
     host_names: tuple[str, ...] = ()
     """Further names of the node's machine."""
+    public: str = ""
+    """The URL by which other machines know the node. It counts like that of a team's server."""
 
     def find(self, url: str) -> OwnUrl | None:
         """Return what a URL is on the node or on the team's server; None if it is on neither."""
@@ -60,6 +63,8 @@ class OwnUrls(NamedTuple):
         if root and of_team and root.startswith(of_team):
             base = urlsplit(of_team).path.rstrip("/")
             return OwnUrl(urlsplit(url).path.removeprefix(base), is_on_node=False)
+        if root and path_on_server(root, base := server_base(self.public)):
+            return OwnUrl(urlsplit(url).path.removeprefix(urlsplit(base).path), is_on_node=False)
         return None
 
     def is_node(self, url: str) -> bool:
@@ -74,6 +79,19 @@ class OwnUrls(NamedTuple):
         if own.host in {"0.0.0.0", "::"}:
             names |= {*_LOOPBACK, socket.gethostname().lower()}
         return host in names or {host, own.host} <= _LOOPBACK
+
+
+@lru_cache(8)
+def server_base(url: str) -> str:
+    """Return the base URL of a dpip server or of its index, spelled as tools request it."""
+    return (index_root(url) or "").removesuffix(_INDEX).rstrip("/")
+
+
+def path_on_server(url: str, base: str) -> str | None:
+    """Return the path of a page or a file below a `server_base`, or None if `url` is not one."""
+    path = url.removeprefix(base)
+    is_below = path != url and path.startswith((_INDEX, "/private/", "/files/"))
+    return path if is_below else None
 
 
 def is_of_any_setup(url: str) -> bool:

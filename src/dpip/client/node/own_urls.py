@@ -19,7 +19,8 @@ def own_urls(settings: Settings) -> OwnUrls:
     """Return where a home's node listens, or will, and where its team's server is."""
     running = read_record(settings.home)
     team = Invitation.parse(settings.team).url if settings.team else ""
-    return OwnUrls(running.url if running else settings.url, team, settings.allowed_hosts)
+    node = running.url if running else settings.url
+    return OwnUrls(node, team, settings.allowed_hosts, settings.public_url)
 
 
 def index_behind_pip(settings: Settings, environ: Mapping[str, str]) -> str | None:

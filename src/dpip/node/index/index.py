@@ -13,6 +13,7 @@ from functools import lru_cache
 from typing import TYPE_CHECKING
 
 from dpip.base.http.invitation import Invitation
+from dpip.base.http.own_urls import path_on_server, server_base
 from dpip.base.http.urls import index_root, location_of, without_credentials
 from dpip.base.secrets.url_secrets import hide_secrets
 from dpip.cache.configured import ConfiguredIndex
@@ -54,26 +55,16 @@ class NamedSource:
 
     def path_of(self, url: str) -> str | None:
         """Return the path of a URL of this source, below `/simple/`, `/private/` or `/files/`."""
-        return path_on_server(url, self.url)
+        return path_on_server(url, server_base(self.url))
 
     def path_at(self, location: str) -> str | None:
         """Return the same for a location, which is "host/path"."""
-        return path_on_server(location, location_of(self.url)) if self.url else None
+        return path_on_server(location, location_of(server_base(self.url)))
 
     @property
     def private_url(self) -> str:
         """The URL of the index that has only its own names."""
         return self.url and f"{self.url.removesuffix('/simple/')}/private/"
-
-
-def path_on_server(url: str, server: str) -> str | None:
-    """Return the path of a page or file of a dpip server, or None if `url` is not one.
-
-    `server` is the server's base URL, with or without `/simple/`.
-    """
-    path = url.removeprefix(server.removesuffix("/simple/"))
-    is_below = path != url and path.startswith(("/simple/", "/private/", "/files/"))
-    return path if is_below else None
 
 
 class UpstreamLayer:

@@ -97,7 +97,7 @@ def build_relay(core: NodeCore, own: HostPaths) -> Relay:
             snapshots=snapshots,
         ),
         command_start=start,
-        public_url=core.settings.public_url.rstrip("/"),
+        public_url=core.settings.public_url,
     )
 
 

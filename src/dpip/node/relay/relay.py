@@ -33,14 +33,13 @@ import msgspec
 from dpip.base.handlers.requests import header, resources
 from dpip.base.handlers.responses import uncached_json
 from dpip.base.http.async_transport import noting_asked_servers
-from dpip.base.http.own_urls import INDEX_FOR_LOCKS
+from dpip.base.http.own_urls import INDEX_FOR_LOCKS, path_on_server, server_base
 from dpip.base.http.urls import origin_of
 from dpip.base.secrets.url_secrets import hide_urls
 from dpip.ipc.relay_protocol import ASKED_SERVERS, OWN_SOURCE, RELAY, RelayContext
 from dpip.node.access.sessions import has_token
 from dpip.node.index.default_indexes import project_in_json_api
 from dpip.node.index.extended_pages import ExtendedPages
-from dpip.node.index.index import path_on_server
 from dpip.node.index.private_index import PrivateIndex, require_credentials
 from dpip.node.relay.errors import NotForPackages, OtherSource, UnreadableCommand
 from dpip.node.relay.files.model import RequestKind
@@ -102,7 +101,7 @@ class Relay:
     command_start: CommandStart
     """Tells a command what its proxy has to know before the tool starts."""
     public_url: str
-    """The URL by which other machines know this node, without a final slash; "" if it has none."""
+    """The URL by which other machines know this node; "" if it has none."""
 
     async def answer(self, http: Request, location: str) -> Response:
         """Answer a request for `/upstream/<location>`, from a proxy or from any other client.
@@ -241,7 +240,7 @@ class Relay:
         for source in self.index.named_sources.values():
             if path := source.path_of(url):
                 return await self._for_server(request.http, source, path)
-        if path := path_on_server(url, self.public_url):
+        if path := path_on_server(url, server_base(self.public_url)):
             # The team's projects name this node by that URL, and its owner works on them too.
             return await self._for_server(request.http, None, path)
         if request.context.is_direct:
