@@ -36,9 +36,9 @@ def test_a_stranger_can_neither_name_a_host_nor_learn_upstreams_url(
 
 def test_with_a_revoked_token_only_the_known_private_names_are_answered(relay: Relay) -> None:
     source = replace(relay.index.named_sources[TEAM], check_access=raising(PermissionError()))
-    asyncio.run(relay._for_named_source(request(), source, "/simple/ACME/"))
+    asyncio.run(relay._for_server(request(), source, "/simple/ACME/"))
     with pytest.raises(PermissionError):
-        asyncio.run(relay._for_named_source(request(), source, "/simple/lamp/"))
+        asyncio.run(relay._for_server(request(), source, "/simple/lamp/"))
 
 
 @pytest.mark.parametrize(
