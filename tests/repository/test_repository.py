@@ -20,6 +20,7 @@ FORBIDDEN = {
     "a filter of tarfile, which Python 3.11.2 lacks (use dpip.base.files.unpack)": (
         r"""\bfilter=["'](?:data|tar|fully_trusted)|\b(?:data|tar)_filter\b"""
     ),
+    "a numbered parameter of SQL, of which Python 3.12.3 warns": r"[(,= ]\?[1-9][,) ]",
     "a possessive group that Python 3.11.2 misreads (end it with `|(?!)`)": (
         r"(?<!\|\(\?!\))\)[*+?]\+(?![,;])"
     ),

@@ -153,9 +153,9 @@ class GuardHistory:
         with self._transaction() as connection:
             # Nothing reads the column `count`.
             connection.executemany("INSERT OR IGNORE INTO requests VALUES (?,0)", zip(requests))
-            rows = [(*pair, since) for pair, since in downloads.items()]
+            rows = [(*pair, since, since) for pair, since in downloads.items()]
             again = _AGAIN.format("key, client")
-            connection.executemany(f"INSERT INTO downloads VALUES (?1,?2,?3,?3) {again}", rows)
+            connection.executemany(f"INSERT INTO downloads VALUES (?,?,?,?) {again}", rows)
             connection.execute(
                 "DELETE FROM downloads WHERE rowid <= (SELECT max(rowid) FROM downloads) - ?",
                 (MAX_DOWNLOADS,),
@@ -184,7 +184,9 @@ class GuardHistory:
             again = (
                 _AGAIN.format("project, version, place") if is_exact else "ON CONFLICT DO NOTHING"
             )
-            connection.executemany(f"INSERT INTO installs VALUES (?1,?2,?3,?4,?4) {again}", rows)
+            # A row's time is both the first and the latest one.
+            values = [(*row, row[-1]) for row in rows]
+            connection.executemany(f"INSERT INTO installs VALUES (?,?,?,?,?) {again}", values)
             connection.execute(
                 "DELETE FROM installs WHERE rowid <= (SELECT max(rowid) FROM installs) - ?",
                 (MAX_INSTALLS,),
