@@ -177,6 +177,19 @@ def test_what_pip_has_taken_from_its_cache_installs_offline(world: AirGap, tool:
     laptop.run(f"rm -r ~/.cache/pip; dpip run -- {install}")
 
 
+def test_offline_there_is_no_warning_about_versions_that_uv_keeps_anyway(world: AirGap) -> None:
+    laptop = with_a_newer_lamp(world)
+    project = "[project]\nname = 'room'\nversion = '1'\nrequires-python = '>=3.11'\n"
+    laptop.write({"pyproject.toml": f"{project}dependencies = ['lamp==1.0']\n"})
+    laptop.run("dpip run -- uv lock; dpip prefetch; dpip install desk; rm uv.lock")
+    world.network.is_down = True
+    warning = "only stored releases were offered"
+    assert warning not in laptop.run("dpip run -- uv lock --refresh")
+    assert warning not in laptop.run("dpip run -- uv add --refresh 'lamp>=1' desk")
+    assert warning in laptop.run("dpip run -- uv lock --upgrade")
+    assert warning in laptop.run("rm uv.lock; dpip run -- uv lock --refresh")
+
+
 @pytest.mark.full
 def test_what_uv_has_taken_from_its_cache_gets_a_warning_and_true_advice(world: AirGap) -> None:
     laptop = with_a_newer_lamp(world)

@@ -8,7 +8,6 @@ be any program, so every argument that looks like such a file is tried.
 from __future__ import annotations
 
 import os
-import re
 from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
@@ -20,8 +19,7 @@ from dpip.base.files.text import text_of
 from dpip.client.command.lock_files import LockSummary, LockText, summary_of
 from dpip.projects.files import ProjectFiles
 from dpip.resolver.formats.toml_document import TomlDocument, script_metadata
-from dpip.simple.names import normalize
-from dpip.tools import TOOLS, CommandLine, command_line, format_of, named_packages, package_tool
+from dpip.tools import TOOLS, CommandLine, command_line, format_of, package_tool
 from dpip.tools.calls import possible_words
 from dpip.tools.files import nearest
 from dpip.tools.pdm import PDM, named_locks
@@ -45,7 +43,6 @@ _UV_FILE_OPTIONS = (
 )  # fmt: skip
 _UV_FILE_VARIABLES = ("UV_CONSTRAINT", "UV_BUILD_CONSTRAINT", "UV_OVERRIDE")
 _FILE_SUFFIXES = (".txt", ".in", ".toml", ".lock", ".py")
-_PIN = re.compile(r"(?P<name>[\w.-]+)(\[.*\])?===?[^,*;]+")
 
 
 class CommandFiles:
@@ -98,12 +95,6 @@ class ToolCommand(CommandLine):
     def summaries(self, locks: Iterable[LockText]) -> list[LockSummary]:
         """Return what some lock files contain. Missing ones, whose text is empty, are skipped."""
         return [summary_of(lock, self._lock_cache) for lock in locks if lock.text]
-
-    def pinned_projects(self) -> set[str]:
-        """Return the projects for which the arguments or the files allow only one version."""
-        in_files = [str(entry.requirement) for entry in self.files.requirements]
-        pins = map(_PIN.fullmatch, [*named_packages(self.argv).requirements, *in_files])
-        return {normalize(pin["name"]) for pin in pins if pin}
 
     def uv_lock(self) -> LockText:
         """Return the uv.lock of the project or workspace; the text is empty if there is none."""

@@ -110,7 +110,10 @@ def run_through_node(
         _only_follows_lock(parsed) or _has_installed_lock(parsed, locks_before)
     )
     if code == 0 and report.older_releases:
-        report.forget_older_releases_of(parsed.pinned_projects())
+        from dpip.client.run.fixed_versions import fixed_projects  # noqa: PLC0415 - rarely needed
+
+        locks_to_keep = {} if _is_upgrade(parsed) else locks_before or {}
+        report.forget_older_releases_of(fixed_projects(parsed, locks_to_keep))
     # These projects have files from a snapshot or another published index, for which the node makes
     # up URLs. They lead to a warning that a lock file may now work only through dpip.
     if report.followed_projects and not _may_have_written_urls(parsed, locks_before, report):
@@ -131,17 +134,25 @@ def _only_follows_lock(command: CommandLine) -> bool:
     return calls[0].is_certain and calls[0].is_alone and calls[0].has("locked", "frozen")
 
 
-def _has_installed_lock(command: CommandLine, locks_before: list[str] | None) -> bool:
+def _has_installed_lock(command: CommandLine, locks_before: dict[Path, str] | None) -> bool:
     """Return whether a command such as `uv sync` has installed a lock file that is unchanged."""
     calls = command.calls_of(*TOOLS)
-    if len(calls) != 1 or calls[0].has("upgrade", "upgrade-package", "upgrade-group"):
+    if len(calls) != 1 or _is_upgrade(command) or not locks_before:
         return False
     is_install = command.tool.project_file and calls[0].subcommand in {"sync", "install"}
-    return bool(is_install and any(locks_before or ())) and _lock_texts(command) == locks_before
+    return bool(is_install and any(locks_before.values())) and _lock_texts(command) == locks_before
+
+
+def _is_upgrade(command: CommandLine) -> bool:
+    """Return whether a command asks for newer releases than those in its lock file."""
+    return any(
+        call.subcommand == "upgrade" or call.has("upgrade", "upgrade-package", "upgrade-group")
+        for call in command.calls_of(*TOOLS)
+    )
 
 
 def _may_have_written_urls(
-    command: CommandLine, locks_before: list[str] | None, report: ProxyReport
+    command: CommandLine, locks_before: dict[Path, str] | None, report: ProxyReport
 ) -> bool:
     if _only_follows_lock(command):
         return False
@@ -168,7 +179,7 @@ def _run_behind_proxy(argv: Sequence[str], session: NodeSession) -> int:
     return run(argv, session.environ_for_tools())
 
 
-def _lock_texts(command: CommandLine) -> list[str] | None:
+def _lock_texts(command: CommandLine) -> dict[Path, str] | None:
     """Return the contents of all files into which a command may write URLs; None if unknown."""
     paths = lock_files_of(command)
-    return None if paths is None else [*map(text_of, paths)]
+    return None if paths is None else {path: text_of(path) for path in paths}

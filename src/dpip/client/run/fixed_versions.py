@@ -1,0 +1,49 @@
+"""Finds the projects for which a command would not have taken a newer release anyway.
+
+During an outage the node offers only stored releases, and dpip warns if the index has a newer one.
+For these projects, the command's result is the same as with the index, so no warning is due.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from dpip.base.files.text import text_of
+from dpip.client.command.lock_files import LockText, packages_in
+from dpip.projects.pins import pinned_projects
+from dpip.tools import named_packages
+from dpip.tools.uv import UV
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping
+    from pathlib import Path
+
+    from dpip.client.command.command_files import ToolCommand
+
+
+def fixed_projects(command: ToolCommand, locks_to_keep: Mapping[Path, str]) -> set[str]:
+    """Return the projects that a finished command has pinned, or has left as they were locked.
+
+    `locks_to_keep` has the texts of its lock files from before it ran, unless it was an upgrade.
+    """
+    is_of_project = command.tool.uses_project(command)
+    fixed = pinned_projects(
+        named_packages(command.argv).requirements,
+        command.files.requirements,
+        command.project_text("pyproject.toml") if is_of_project else "",
+    )
+    # Only uv is known to keep locked versions in every command that does not ask for an upgrade.
+    if command.tool is UV and is_of_project:
+        for path, before in locks_to_keep.items():
+            if path.name == UV.lock_name:
+                fixed |= _unchanged_projects(before, text_of(path))
+    return fixed
+
+
+def _unchanged_projects(before: str, after: str) -> set[str]:
+    """Return the projects that have the same versions in two texts of uv.lock."""
+    old, new = (
+        {(package.name, package.version) for package in packages_in(LockText(UV.lock_name, text))}
+        for text in (before, after)
+    )
+    return {name for name, _ in new} - {name for name, _ in old ^ new}
