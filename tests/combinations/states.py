@@ -78,9 +78,9 @@ def upload_acme(machine, url):
     """)
 
 
-def member(world, state=fresh, *, has_server=True):
+def member(world, state=fresh, *, has_server=True, host="127.0.0.1"):
     server = world.connected("server")
-    url = _server(server)
+    url = _server(server).replace("127.0.0.1", host)
     upload_acme(server, url)
     [invitation] = re.findall(r"http://\S+@\S+", server.run(f"dpip invite user --url {url}"))
     machine = state(world)

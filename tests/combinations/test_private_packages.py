@@ -35,6 +35,14 @@ def test_a_member_names_the_teams_server(world):
 
 
 @pytest.mark.full
+def test_a_lock_file_keeps_the_private_index_however_the_invitation_spells_it(world):
+    user = member(world, host="LocalHost")
+    private = f"{user.environ['TEAM']}/private/"
+    lock = user.run(f"dpip resolve -q acme --index-url {private} --format pylock")
+    assert f'index = "{private}"'.lower() in lock.lower()
+
+
+@pytest.mark.full
 @pytest.mark.parametrize("tool", ["pip", "uv", "poetry", "pdm"])
 def test_a_member_carries_it_across_a_gap_only_on_request(world, tool):
     user = member(world)
@@ -115,9 +123,11 @@ def test_the_owner_uses_files_that_name_the_public_url(world, public):
     assert f'url = "{public}/files/' in lock
     assert f"https://{PUBLIC}/simple" in lock
     assert "+ acme==1.0" in user.run("rm -r .venv; dpip run -- uv sync --locked --no-cache")
+    user.run("uv cache clean; rm -r .venv; dpip run -- uv sync --locked")
+    assert "+ acme==1.0" in user.run("rm -r .venv; uv sync --locked --offline")
 
     user.run("dpip resolve acme lamp --emit-index-url -o requirements.txt")
-    assert "--index-url https://" in user.files()["requirements.txt"]
+    assert f"--index-url {public}/simple/" in user.files()["requirements.txt"]
     user.run("dpip resolve acme lamp -o pylock.toml")
     for file in ("requirements.txt", "pylock.toml"):
         install = f"rm -rf ~/target; dpip install --target ~/target -r {file}"

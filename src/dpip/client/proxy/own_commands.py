@@ -100,7 +100,7 @@ class HomeNode:
                 # The team's invitation is lost, so the node serves only what it has stored.
                 return self.index_url
             team = Invitation.parse(self.settings.team)
-            if index_root(file.index) == team.private_url:
+            if index_root(file.index) == index_root(team.private_url):
                 return team.private_url
             return team.index_url
         if source in {DEFAULT_SOURCE, PRIVATE}:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dpip.base.errors import UsageError
-from dpip.base.http.own_urls import is_of_any_setup
+from dpip.base.http.own_urls import is_of_any_setup, server_base
 from dpip.base.http.urls import origin_of
 from dpip.base.units import short_list
 from dpip.simple.routing import DEFAULT_SOURCE
@@ -104,8 +104,8 @@ def _base_url(node: HomeNode, given: CommandInputs, names: Iterable[str], remedy
     named = (*given.index_config.indexes, *(source.index for source in given.inputs.sources))
     if any(map(node.urls.is_node, named)):
         return node.url
-    if node.settings.public_url:
-        return node.settings.public_url.rstrip("/")
+    if public_url := server_base(node.settings.public_url):
+        return public_url
     raise UsageError(
         f"dpip knows no URL for {short_list(sorted(names))} but that of this machine's node, which"
         " does not work elsewhere",

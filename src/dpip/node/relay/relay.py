@@ -196,7 +196,9 @@ class Relay:
         # The command has named the URL itself, as in `lamp @ URL`, or its lock file has.
         is_named_by_command = context.is_direct or bool(context.sha256)
         if is_named_by_command and not self._has_fixed_content(request):
-            await self.direct_urls.limit_caching(request, response)
+            # A dpip server finds a file by the hash in its URL.
+            has_hash_in_url = self._on_server(request) is not None
+            await self.direct_urls.limit_caching(request, response, has_hash_in_url=has_hash_in_url)
         return response
 
     def _has_fixed_content(self, request: ToolRequest) -> bool:
@@ -206,6 +208,16 @@ class Relay:
             return False
         # The command's hash may be wrong, and only a digest in the URL would reveal that.
         return not request.context.sha256 or DigestPath.of(request.url) is not None
+
+    def _on_server(self, request: ToolRequest) -> tuple[NamedSource | None, str] | None:
+        """Return the source and the path for `_for_server`; None for the URL of any other host."""
+        url = f"{request.context.scheme}://{request.location}"
+        for source in self.index.named_sources.values():
+            if path := source.path_of(url):
+                return source, path
+        # The team's projects name this node by `public_url`, and its owner works on them too.
+        path = path_on_server(url, server_base(self.public_url))
+        return (None, path) if path else None
 
     async def _for_server(self, http: Request, source: NamedSource | None, path: str) -> Response:
         """Answer a request for the URL of a source such as the team server, or else `public_url`.
@@ -236,13 +248,8 @@ class Relay:
 
     async def _answer(self, request: ToolRequest) -> Response:
         """Pass a request from the owner's proxy to the handler for its kind of URL."""
-        url = f"{request.context.scheme}://{request.location}"
-        for source in self.index.named_sources.values():
-            if path := source.path_of(url):
-                return await self._for_server(request.http, source, path)
-        if path := path_on_server(url, server_base(self.public_url)):
-            # The team's projects name this node by that URL, and its owner works on them too.
-            return await self._for_server(request.http, None, path)
+        if on_server := self._on_server(request):
+            return await self._for_server(request.http, *on_server)
         if request.context.is_direct:
             # The URL is a requirement, as in `lamp @ URL`, or is from a page of --find-links.
             return await self.files.answer(request, RequestKind.DIRECT_URL, self.own_index)

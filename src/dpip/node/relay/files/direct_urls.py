@@ -95,22 +95,22 @@ class DirectUrls:
         with self._connections.health(request).noting():
             return await self._connections.client(request).is_unchanged(request.url, known)
 
-    async def limit_caching(self, request: ToolRequest, response: Response) -> None:
+    async def limit_caching(
+        self, request: ToolRequest, response: Response, *, has_hash_in_url: bool
+    ) -> None:
         """Set Cache-Control, so that the tool does not reuse a file that its URL may not have."""
         etag = response.headers.get("etag", "").strip('"')
+        sha256 = etag.partition(".")[0]
         response.headers["cache-control"] = "no-cache"
         if etag.startswith("url-"):
             # The file is on its way from the URL. This ETag would also be that of the next one.
             del response.headers["etag"]
-        elif etag and await self._may_be_from_elsewhere(request, etag.partition(".")[0]):
+        elif etag and not has_hash_in_url and await self._may_be_from_elsewhere(request, sha256):
             # uv installs from its cache without asking, whatever else a response says.
             # https://github.com/astral-sh/uv/blob/main/crates/uv-installer/src/plan.rs
             response.headers["cache-control"] = "no-store"
 
     async def _may_be_from_elsewhere(self, request: ToolRequest, sha256: str) -> bool:
-        location = f"{request.context.scheme}://{request.location}"
-        if any(source.path_of(location) for source in self._index.named_sources.values()):
-            return False  # A team's server finds a file by the hash in its URL.
         last = last_content(self._catalog, request.url, verify_tls=request.verify_tls)
         if last is not None and last.sha256 == sha256:
             return False
