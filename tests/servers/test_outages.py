@@ -73,6 +73,18 @@ def test_a_server_that_starts_without_the_database_serves_nothing(
     assert get(server, "/readyz")[0] == 200
 
 
+def test_a_command_on_a_server_without_the_database_is_not_told_to_restart(
+    team: PostgresTeam, postgres: Postgres
+) -> None:
+    team.start("one")
+    with postgres.stopped():
+        team.start("new")
+        done = dpip_process("install", "--dry-run", "lamp", **team.variables("new"))
+    assert done.returncode
+    assert "database" in done.stderr.partition("hint:")[2]
+    assert "dpip node restart" not in done.stderr
+
+
 @pytest.mark.full
 def test_the_doctor_fails_without_the_database(team: PostgresTeam, postgres: Postgres) -> None:
     server = team.start("one")
