@@ -40,8 +40,9 @@ def outage_error(
     )
     if holds_in_outage(past):
         return _repeated_refusal(record)
-    is_unreachable = outage.hint in {UpstreamUnavailable.default_hint, NoResponse.default_hint}
-    if is_unreachable and not past.was_listed:
+    # Advice about a particular cause, such as a certificate or credentials, is the better one.
+    has_general_advice = outage.hint in {UpstreamUnavailable.default_hint, NoResponse.default_hint}
+    if has_general_advice and not past.was_listed:
         # An offline node downloads nothing, so a stranger's package cannot come in that way.
         return outage.with_hint(_OFFLINE_HINT)
     return outage

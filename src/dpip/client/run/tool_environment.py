@@ -461,9 +461,9 @@ def _proxy_options(
         other_urls.append(access.url)
     return ProxyOptions(
         other_urls=other_urls,
-        # `expects_tools` says whether to treat a client that the proxy cannot identify as a
-        # package tool. Either mistake has a cost: a package tool would bypass the cache, the
-        # rules and offline mode, and any other program might fail.
+        # The proxy cannot identify every client, and either guess has a cost. A package tool that
+        # is not treated as one bypasses the cache, the rules and offline mode. Any other program
+        # that is treated as one might fail.
         expects_tools=run.command.tool.is_known or run.has_rules or access.is_offline,
         may_run_long=run.command.runs_other_programs,
     )
