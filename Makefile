@@ -8,6 +8,8 @@ PYTHON ?= $(shell for python in python3 python3.15 python3.14 python3.13 python3
 VENV := .venv
 LOCKS := locks
 BIN := $(VENV)/bin
+# For recipes that change the folder. Python 3.14 and later warn if their own path has `..`.
+VENV_PYTHON = "$(abspath $(BIN))/python"
 STAMP := $(VENV)/.installed
 # Tests and benchmarks start many processes, which must not compile dpip each time.
 unexport PYTHONDONTWRITEBYTECODE
@@ -135,7 +137,7 @@ imports: $(STAMP) ## checks: Check the import contracts
 
 # Tests often wait, so there is one worker more than there are cores.
 WORKERS = $(shell expr $$(nproc 2>/dev/null || getconf _NPROCESSORS_ONLN) + 1)
-PYTEST = "$(abspath $(BIN))/python" -m pytest -q -n $(WORKERS) --dist worksteal
+PYTEST = $(VENV_PYTHON) -m pytest -q -n $(WORKERS) --dist worksteal
 
 # In a new clone, each worker would compile all tests and what they import. Errors show in the run.
 bytecode: $(STAMP)
@@ -157,7 +159,7 @@ test-short: installation ## checks: Run a few tests that show whether dpip works
 		tests/base/system/test_laptop.py::test_the_laptop_tutorial tests/base/system/test_read_pool.py \
 		tests/store/catalog/test_catalog.py tests/store/archives/test_content_store.py \
 		tests/store/state/test_state.py tests/ipfs/disk/test_collect.py
-	cd koinode && ../$(BIN)/python -m pytest -q tests/test_nodes.py
+	cd koinode && $(VENV_PYTHON) -m pytest -q tests/test_nodes.py
 
 test-processes: $(STAMP) ## first: Run the tests that start nodes and other programs
 	$(PYTEST) -m "process and not (full or alone or laptop or long or outside)"
@@ -198,8 +200,8 @@ test-windows: $(STAMP) ## checks: Run the tests under Wine
 test-koinode-alone: ## checks: Install koinode without dpip, and test it
 	work=$$(mktemp -d) && trap 'rm -rf "$$work"' EXIT && \
 	cp -R koinode "$$work" && "$(PYTHON)" -m venv "$$work/venv" && cd "$$work/koinode" && \
-	../venv/bin/python -m pip install --quiet --no-compile '.[config,test]' && rm -rf src build && \
-	../venv/bin/python -m pytest -q -m "not full"
+	"$$work/venv/bin/python" -m pip install --quiet --no-compile '.[config,test]' && rm -rf src build && \
+	"$$work/venv/bin/python" -m pytest -q -m "not full"
 
 .PHONY: test-data
 test-data: ## checks: Fetch the data of other projects that some tests read
@@ -306,10 +308,10 @@ simulate: $(STAMP) ## speed: Measure a node with up to a million projects
 FIRST ?= 0
 COUNT ?= 1000
 simulate-koi: $(STAMP) ## long: Run random schedules of KOI-net nodes
-	cd koinode && ../$(BIN)/python -m tests.schedules --first $(FIRST) --count $(COUNT)
+	cd koinode && $(VENV_PYTHON) -m tests.schedules --first $(FIRST) --count $(COUNT)
 
 bench-koi: $(STAMP) ## speed: Run the benchmarks of koinode
-	cd koinode && ../$(BIN)/python -m benchmarks.koi
+	cd koinode && $(VENV_PYTHON) -m benchmarks.koi
 
 # All of benchmarks/results.md.
 .PHONY: bench
