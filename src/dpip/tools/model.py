@@ -66,6 +66,8 @@ class Tool:
     """Whether it installs the project itself, although the lock file does not list that."""
     locks_again = False
     """Whether an install updates the lock file if the project has changed."""
+    keeps_locked_versions = False
+    """Whether only `--upgrade` and the like make it prefer a newer release to the locked one."""
 
     # -- Its projects
 

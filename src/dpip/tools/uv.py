@@ -46,6 +46,7 @@ class _Uv(Tool):
     lock_patterns = (lock_name, "*.py.lock")
     lock_format = "uv"
     locks_again = True
+    keeps_locked_versions = True
 
     project_file = PROJECT_FILE
 

@@ -12,7 +12,6 @@ from dpip.base.files.text import text_of
 from dpip.client.command.lock_files import LockText, packages_in
 from dpip.projects.pins import pinned_projects
 from dpip.tools import named_packages
-from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -32,18 +31,17 @@ def fixed_projects(command: ToolCommand, locks_to_keep: Mapping[Path, str]) -> s
         command.files.requirements,
         command.project_text("pyproject.toml") if is_of_project else "",
     )
-    # Only uv is known to keep locked versions in every command that does not ask for an upgrade.
-    if command.tool is UV and is_of_project:
+    if is_of_project and command.tool.keeps_locked_versions:
         for path, before in locks_to_keep.items():
-            if path.name == UV.lock_name:
-                fixed |= _unchanged_projects(before, text_of(path))
+            if path.name == command.tool.lock_name:
+                fixed |= _unchanged_projects(path, before)
     return fixed
 
 
-def _unchanged_projects(before: str, after: str) -> set[str]:
-    """Return the projects that have the same versions in two texts of uv.lock."""
+def _unchanged_projects(lock: Path, before: str) -> set[str]:
+    """Return the projects that have the same versions in a lock file as in its earlier text."""
     old, new = (
-        {(package.name, package.version) for package in packages_in(LockText(UV.lock_name, text))}
-        for text in (before, after)
+        {(package.name, package.version) for package in packages_in(LockText(lock.name, text))}
+        for text in (before, text_of(lock))
     )
     return {name for name, _ in new} - {name for name, _ in old ^ new}
