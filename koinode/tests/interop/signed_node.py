@@ -89,7 +89,10 @@ def write_config(home: Path) -> None:
     (home / "config.yaml").write_text(json.dumps({"koi_net": koi} | own))
 
 
-LogSystem(use_file_handler=False)
+# koi-net's console handler draws each traceback with all local variables. That takes up to half a
+# minute, in which the node answers no request. So the log is a plain one.
+LogSystem(use_file_handler=False, use_console_handler=False)
+logging.basicConfig(force=True)
 home = Path(ASK["home"])
 if not (home / "config.yaml").exists():
     write_config(home)
