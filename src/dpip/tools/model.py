@@ -66,8 +66,6 @@ class Tool:
     """Whether it installs the project itself, although the lock file does not list that."""
     locks_again = False
     """Whether an install updates the lock file if the project has changed."""
-    keeps_locked_versions = False
-    """Whether only `--upgrade` and the like make it prefer a newer release to the locked one."""
 
     # -- Its projects
 
@@ -91,6 +89,11 @@ class Tool:
     def uses_project(self, command: CommandLine) -> bool:
         """Return whether one of its commands may read the project and its lock file."""
         return bool(self.project_file)
+
+    def keeps_locked_versions(self, command: CommandLine) -> bool:
+        """Return whether only an option such as `--upgrade` makes a command prefer newer ones."""
+        del command
+        return False
 
     def lock_files(self, command: CommandLine) -> list[Path] | None:
         """Return all files into which one of its commands may write URLs; None if that is unknown.

@@ -46,7 +46,6 @@ class _Uv(Tool):
     lock_patterns = (lock_name, "*.py.lock")
     lock_format = "uv"
     locks_again = True
-    keeps_locked_versions = True
 
     project_file = PROJECT_FILE
 
@@ -81,6 +80,10 @@ class _Uv(Tool):
         # files for one of `uv pip` then.
         group = group_of(command.call.subcommand)
         return {"pip", "tool"}.isdisjoint([group] if group else command.call.operands)
+
+    def keeps_locked_versions(self, command: CommandLine) -> bool:
+        settings = settings_of_uv(command.argv, command.folder, command.environ)
+        return not (settings.value("upgrade") or settings.value("upgrade-package"))
 
     def lock_files(self, command: CommandLine) -> list[Path] | None:
         call, project = command.call, command.project

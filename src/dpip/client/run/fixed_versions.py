@@ -25,13 +25,15 @@ def fixed_projects(command: ToolCommand, locks_to_keep: Mapping[Path, str]) -> s
 
     `locks_to_keep` has the texts of its lock files from before it ran, unless it was an upgrade.
     """
-    is_of_project = command.tool.uses_project(command)
+    # A script with inline metadata has dependencies of its own, also in the folder of a project.
+    ignores_project = command.call.has("no-project") or bool(command.script_metadata())
+    is_of_project = command.tool.uses_project(command) and not ignores_project
     fixed = pinned_projects(
         named_packages(command.argv).requirements,
         command.files.requirements,
         command.project_text("pyproject.toml") if is_of_project else "",
     )
-    if is_of_project and command.tool.keeps_locked_versions:
+    if is_of_project and command.tool.keeps_locked_versions(command):
         for path, before in locks_to_keep.items():
             if path.name == command.tool.lock_name:
                 fixed |= _unchanged_projects(path, before)
