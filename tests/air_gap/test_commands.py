@@ -189,7 +189,7 @@ def test_offline_there_is_no_warning_about_versions_that_uv_keeps_anyway(world: 
     assert warning in laptop.run("dpip run -- uv lock --upgrade")
     laptop.write({"script.py": "# /// script\n# dependencies = ['lamp']\n# ///\n"})
     for outside in ("script.py", "--no-project --with lamp python -c pass"):
-        assert warning in laptop.run(f"dpip run -- uv run --refresh {outside}")
+        assert warning in laptop.run(f"rm -rf .venv; dpip run -- uv run --refresh {outside}")
     assert warning in laptop.run("rm uv.lock; dpip run -- uv lock --refresh")
     laptop.write({"uv.toml": "upgrade = true\n"})
     assert warning in laptop.run("dpip run -- uv lock")
