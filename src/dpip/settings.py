@@ -52,7 +52,7 @@ OF_THE_TEAM = (
     "followed_indexes",
 )  # fmt: skip
 """Settings that become a team's rules. With `database_url`, the database has them."""
-COMMAND_ONLY_SETTINGS = ("link_mode",)
+COMMAND_ONLY_SETTINGS = ("link_mode", "indexes_without_login")
 """Settings that each command reads itself, and that mean nothing to a node."""
 OF_THE_PRIMARY = ("host", "public_url", "tls_files")
 """Settings in the file of a shared home that describe one machine. Its secondaries ignore them."""
@@ -161,6 +161,10 @@ def _parse_index_url(url: str) -> str:
     return url
 
 
+def _parse_index_urls(text: str) -> tuple[str, ...]:
+    return tuple(map(_parse_index_url, _parse_list(text)))
+
+
 def _parse_kubo(text: str) -> str:
     # An unescaped "/" in a token would make the token a host name, which messages show.
     url, multiaddr = r"https?://([^/?#]*@)?[^/?#@]+(/[^@]*)?", r"/(ip[46]|dns[46]?)/[^@]+"
@@ -235,6 +239,7 @@ TextList = Annotated[tuple[str, ...], _Kind("a list of strings", _parse_list)]
 OptionalTextList = Annotated[tuple[str, ...] | None, _Kind("a list of strings", _parse_list)]
 FeedList = Annotated[tuple[str, ...], _Kind("on, off or a list of strings", _parse_feeds)]
 HostList = Annotated[tuple[str, ...], _Kind("a list of hosts", _parse_hosts)]
+IndexList = Annotated[tuple[str, ...], _Kind("a list of URLs", _parse_index_urls)]
 Port = Annotated[int, _Kind("a port from 0 to 65535", int, highest=65535)]
 Seconds = Annotated[float, _Kind("a duration such as 30s or 5m", parse_seconds)]
 Timeout = Annotated[float, _Kind("a duration of at most 1d", parse_seconds, highest=86400)]
@@ -288,6 +293,9 @@ class Settings(NamedTuple):
     a path, in which `*` stands for one segment. `pypi` is pip's default index. `INDEX=FILES` lists
     an index and the place of its files, so that plain uv uses the node for it. Members of a team
     also have the team's entries."""
+    indexes_without_login: IndexList = ()
+    """URLs of indexes that need no login. dpip's own commands believe that such an index lacks a
+    package, even if it has shown them nothing else. Its files are not shared."""
     name: Text = "dpip"
     """Name of the node, shown to its peers."""
     log_level: LogLevel = "info"

@@ -15,6 +15,7 @@ if TYPE_CHECKING:
 
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.base.http.transport import HttpRelay
+    from dpip.resolver.fetch.login_guard import LoginGuard
     from dpip.resolver.search.facts import PackageSource
     from dpip.resolver.search.request import UserRequirement
     from dpip.simple.routing import Routes
@@ -104,6 +105,10 @@ class IndexConfig(msgspec.Struct, frozen=True):
     """Names, or ":all:", for which the sources in directories and repositories are ignored."""
     credentials: tuple[str, ...] = ()
     """URLs with the credentials for their hosts, besides those in `indexes`."""
+    login_guard: LoginGuard | None = None
+    """Decides whether an index is believed that denies a name to a request without a login."""
+    pinned_files: frozenset[tuple[str, str]] = frozenset()
+    """The projects and SHA-256 hashes of the files that the user pins. They pass that guard."""
     commits: tuple[tuple[str, str], ...] = ()
     """URLs of repositories, each with the commit to read in place of its revision.
 

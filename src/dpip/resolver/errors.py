@@ -2,7 +2,33 @@
 
 from __future__ import annotations
 
-from dpip.base.errors import DpipError
+import shlex
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DpipError, UsageError
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+
+class LoginNeeded(UsageError):
+    """An index may hide a package from dpip, which has no login for it."""
+
+    slug = "login-needed"
+
+    @classmethod
+    def for_denial(cls, index: str, name: str, open_indexes: Sequence[str]) -> LoginNeeded:
+        """Return the error for a project that an index without a proof has not shown.
+
+        `open_indexes` is the present value of the setting `indexes_without_login`.
+        """
+        value = shlex.quote(",".join([*open_indexes, index]))
+        return cls(
+            f"{index} has shown neither {name} nor anything else without a login, so dpip takes"
+            f" {name} from no other index",
+            hint="add its login to ~/.netrc, to its URL or with `uv auth login`; if it needs none,"
+            f" run `dpip config set indexes_without_login {value}`",
+        )
 
 
 class HashMismatch(DpipError):

@@ -26,7 +26,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from dpip.base.errors import DpipError
 from dpip.base.threads.workers import WorkerPool
-from dpip.resolver.errors import CannotWrite
+from dpip.resolver.errors import CannotWrite, LoginNeeded
 from dpip.resolver.names import version
 from dpip.resolver.search.facts import Dependencies, ProjectPage, split_page_key
 from dpip.resolver.search.requirement_chain import PROJECT_KEY
@@ -142,6 +142,12 @@ class FactFetcher:
             self._wait_for_short_queue()
         self._wait_for_any(needed, timeout)
         with self._changed:
+            if any(isinstance(self._failed.get(key), LoginNeeded) for key in needed):
+                # Any other fact may lead to a page which proves that the index needs no login. So
+                # the solver goes on, and asks again, until it gets no further.
+                self._changed.wait_for(lambda: not self._count_pending(needed), timeout)
+                if any(key in self._facts for key in needed):
+                    return
             for key in needed:
                 if key in self._failed and key not in guesses:
                     raise self._failed[key]

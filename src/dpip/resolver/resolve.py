@@ -50,7 +50,7 @@ from dpip.resolver.search.sources import sources_of
 from dpip.simple.names import project_from_filename
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Iterable, Sequence
     from pathlib import Path
 
     from dpip.base.git.sources import GitSource
@@ -63,6 +63,7 @@ if TYPE_CHECKING:
         FactRequest,
         Facts,
         PackageSource,
+        UnavailableFact,
     )
     from dpip.resolver.search.report import Explanation
     from dpip.resolver.search.result import Pin
@@ -250,6 +251,14 @@ class Resolver:
         ]
         further = tuple(map(self._naming_hiding_indexes, explanation.further))
         return replace(explanation, hints=(*hints, *explanation.hints), further=further)
+
+    def pinned_page(self, name: str, hashes: Iterable[str]) -> ProjectPage | UnavailableFact:
+        """Return a project's page after LoginNeeded, with only the files of some SHA-256 hashes.
+
+        Raises DpipError, and LoginNeeded again if no index has such a file.
+        """
+        config = replace(self.config, pinned_files=frozenset((name, digest) for digest in hashes))
+        return ProjectPages(config, self.transport, self.cache, self.now).project(name)
 
     def with_locked_hashes(self, page: ProjectPage, request: ResolveRequest) -> ProjectPage:
         """Return a page with a SHA-256 for the files that a request pins with hashes.

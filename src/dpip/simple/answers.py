@@ -13,6 +13,8 @@ from __future__ import annotations
 
 import enum
 import re
+from contextlib import suppress
+from urllib.parse import unquote, urljoin
 
 import msgspec
 
@@ -37,6 +39,13 @@ MAX_WITHOUT_FILES = 2048
 """Bytes. A larger stored page is taken to have files, so that it need not be decoded."""
 _MAX_BLANK = 4096
 """Bytes. A longer page is not searched for being blank."""
+MAX_LIST_START = 2**16
+"""Bytes within which a list of projects must name its first one."""
+_JSON_LIST = re.compile(rb"""\s*\{.*?"projects"\s*:\s*\[\s*\{[^{}]*"name"\s*:\s*"\w""", re.DOTALL)
+_LINK = re.compile(
+    r"""<a\s[^<>]*?href\s*=\s*["']?([^\s"'<>]+)[^<>]*>\s*([\w.-]+)/?\s*</a>""", re.IGNORECASE
+)
+_FORM = re.compile(rb"<(?:form|input|button)\b", re.IGNORECASE)
 
 
 class IndexAnswer(enum.Enum):
@@ -121,6 +130,24 @@ def holds_in_outage(refusal: PastRefusal) -> bool:
     """
     is_known_way = refusal.has_other_file or refusal.is_of_pypi
     return refusal.is_moved_link_page or (is_known_way and not refusal.was_listed)
+
+
+def begins_project_list(start: bytes, url: str) -> bool:
+    """Return whether the start of the body from an index's URL lists a project.
+
+    A form to sign in has links too. That of a project has its name, and leads to its page.
+    """
+    if _JSON_LIST.match(start):
+        return True
+    if _FORM.search(start):
+        return False
+    for target, text in _LINK.findall(start.decode(errors="replace")):
+        with suppress(ValueError):
+            page = unquote(urljoin(url, target)).removesuffix("index.html").removesuffix("/")
+            parent, _, name = page.rpartition("/")
+            if parent == unquote(url).removesuffix("/") and normalize(name) == normalize(text):
+                return True
+    return False
 
 
 def names_archive(body: bytes) -> bool:

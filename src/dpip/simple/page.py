@@ -406,6 +406,8 @@ class Page:
     """The Set-Cookie headers with which the index has just answered."""
     fresh_for: float = 0.0
     """Seconds for which a tool would get this same page, unless a rule changes."""
+    answered_by: str | None = None
+    """For a page of the node's own index: the value of the header `ANSWERED_BY`."""
 
     async def decode(self) -> Project:
         """Return the project, which is decoded in a thread. Raises UpstreamInvalid."""

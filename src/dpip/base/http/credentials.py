@@ -102,6 +102,26 @@ class Credentials:
 
     def find(self, url: str) -> str | None:
         """Return the Authorization value of a URL: its own, a stored one, or its host's."""
+        found = self._find(url)
+        return basic(*found) if found else None
+
+    def login_for(self, url: str) -> str | None:
+        """Return what `find` does, unless that is a user alone, or netrc's entry for any host."""
+        found = self._find(url)
+        if found is None or not found[1]:
+            return None
+        entries = self._netrc.hosts if self._netrc else {}
+        if urlsplit(url).hostname not in entries and "default" in entries:
+            user, _, password = entries["default"]
+            if found == (user, password):
+                return None
+        return basic(*found)
+
+    def is_never_sent(self, url: str) -> bool:
+        """Return whether the index of a URL has uv's `authenticate = "never"`."""
+        return self._policy_for(without_credentials(url)) == "never"
+
+    def _find(self, url: str) -> UserAndPassword | None:
         bare, own = split_credentials(url)
         if self._policy_for(bare) == "never":
             return None
@@ -112,7 +132,7 @@ class Credentials:
             own = self._of_index(bare) or own
         if own is None or not own[1]:
             own = self._stored_by_uv(bare, own[0] if own else None) or self._of_host(bare) or own
-        return basic(*own) if own else None
+        return own
 
     def for_first_request(self, url: str) -> str | None:
         """Return what `find` does, unless the index must always get a login. Raises UsageError."""

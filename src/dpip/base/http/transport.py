@@ -73,8 +73,8 @@ class Request(msgspec.Struct, frozen=True):
     url: str
     headers: Mapping[str, str] = msgspec.field(default_factory=dict)
     method: str = "GET"
-    check_redirect: Callable[[str], None] | None = None
-    """Gets each new URL before it is requested, and raises to prevent that."""
+    check_redirect: Callable[[Response, str], None] | None = None
+    """Gets each redirect and its target before that is requested, and raises to prevent that."""
 
 
 class RelayGone(Exception):
@@ -132,7 +132,7 @@ class Transport:
         self._agent = {"User-Agent": user_agent} if user_agent else {}
         self.only_cached = only_cached
         self._settings = from_environment() if settings is None else settings
-        self._credentials = Credentials(index_urls, use_keyring=use_keyring)
+        self.credentials = Credentials(index_urls, use_keyring=use_keyring)
         self._timeout = timeout
         # A cache that lacks something will still lack it in a moment.
         self._attempts = 1 if only_cached else attempts
@@ -152,6 +152,11 @@ class Transport:
     def checks_certificate(self, url: str) -> bool:
         """Return False for an HTTPS URL of a trusted host, for which anybody may answer."""
         return not (url.startswith("https:") and self._settings.is_trusted(url))
+
+    def has_sent_login(self, response: Response) -> bool:
+        """Return whether the request for a response had a login, as in `Credentials.login_for`."""
+        sent = response.authorization
+        return sent is not None and sent == self.credentials.login_for(response.url)
 
     def send(self, request: Request) -> Response:
         """Return the response after redirects, whatever its status. The body is not read yet.
@@ -175,7 +180,7 @@ class Transport:
                 return response
             request = replace(request, url=target)
             if request.check_redirect is not None:
-                request.check_redirect(request.url)
+                request.check_redirect(response, target)
         raise BadAnswer(f"{request.url}: more than {MAX_REDIRECTS} redirects")
 
     def close(self) -> None:
@@ -186,7 +191,7 @@ class Transport:
                 pool.close()
 
     def _send_authorized(self, request: Request) -> Response:
-        credentials, url = self._credentials, request.url
+        credentials, url = self.credentials, request.url
         # A cache needs no login.
         known = credentials.find(url) if self.only_cached else credentials.for_first_request(url)
         response = self._send(request, known)
@@ -213,7 +218,7 @@ class Transport:
             if rest:
                 time.sleep(rest)
             response = self._send_now(request, url, authorization)
-            response.has_credentials = authorization is not None
+            response.authorization = authorization
             if not pause.note(response.status, response.headers):
                 if self.patience is not None:
                     self.patience.note_answer()
@@ -284,6 +289,7 @@ class Transport:
         except RelayGone:
             return None
         if relay.accepts(method, headers, response):
+            response.is_relayed = True
             return response
         response.close()
         return None
@@ -350,15 +356,22 @@ class Response:
     `headers` has lower-case names. `url` is where the answer came from, after redirects.
     """
 
-    __slots__ = ("_raw", "has_credentials", "headers", "status", "url")
+    __slots__ = ("_raw", "authorization", "headers", "is_relayed", "status", "url")
 
     def __init__(self, url: str, raw: BaseHTTPResponse) -> None:
         self.url = url
         self.status = raw.status
-        self.has_credentials = False
-        """Whether the request had credentials."""
+        self.authorization: str | None = None
+        """The Authorization value of the request."""
+        self.is_relayed = False
+        """Whether the relay has answered, and not the host."""
         self.headers = {name.lower(): value for name, value in raw.headers.items()}
         self._raw = raw
+
+    @property
+    def has_credentials(self) -> bool:
+        """Whether the request had credentials."""
+        return self.authorization is not None
 
     def __enter__(self) -> Response:
         return self

@@ -30,6 +30,16 @@ NOT_STORED = "dpip-not-stored"
 that the index may have the project, or the "files" of a project that the index does list."""
 HIDDEN_PROJECT = "dpip-hidden-project"
 """Header that a node adds to an index's 404 for a project which that index has shown to a login."""
+ANSWERED_BY = "dpip-answered-by"
+"""Header by which a node tells dpip's own commands whose word a page or a refusal is.
+
+Without it, that is the node's own, or that of a source such as the team's server."""
+BY_INDEX = "index"
+"""The index that was asked has answered so to this request, or to one without credentials."""
+BY_UPSTREAM = "upstream"
+"""The node's upstream has sent the page to a request without credentials."""
+BY_REDIRECT = "redirect"
+"""The node's upstream has redirected the request for the page to another place."""
 ONLY_CACHED = "only-if-cached"
 """With this `Cache-Control`, a cache answers by itself, or with 504 (RFC 9111, 5.2.1.7)."""
 FIRST_BYTE = "bytes=0-0"
@@ -130,6 +140,17 @@ def index_root(url: str) -> str | None:
     host = f"[{host}]" if ":" in host else host
     root = f"{parts.scheme}://{host}{port}{parts.path.rstrip('/')}/"
     return root if len(root) < 512 else None
+
+
+def is_in_index(url: str, index: str) -> bool:
+    """Return whether a URL is at or below that of an index, also after a move to HTTPS."""
+    try:
+        place, home = origin_of(url), origin_of(index)
+    except ValueError:
+        return False
+    is_upgrade = (home.scheme, place.scheme) == ("http", "https") and place.host == home.host
+    path, root = (unquote(urlsplit(text).path).rstrip("/") + "/" for text in (url, index))
+    return (place == home or is_upgrade) and path.startswith(root) and "/../" not in path
 
 
 def is_http_url(text: str) -> bool:

@@ -104,6 +104,16 @@ def is_at_public_index(url: str) -> bool:
         return False
 
 
+def is_open_to_anybody(url: str) -> bool:
+    """Return whether a URL is at PyPI, at TestPyPI below it, or at their old names."""
+    try:
+        host = f".{urlsplit(url).hostname}".rstrip(".")
+        public = urlsplit(public_index_url()).hostname
+    except (DpipError, ValueError):
+        return False
+    return host.endswith((f".{public}", ".python.org", ".pypi.io"))
+
+
 class PipIndexes(NamedTuple):
     """Where to look for packages, and how to connect."""
 

@@ -91,7 +91,7 @@ def run(args: argparse.Namespace) -> int:
     try:
         with (
             Progress("resolving", quiet=args.quiet, style=args.progress_bar) as progress,
-            open_resolver(given, progress.show, locked=lock.hashes() if lock else ()) as engine,
+            open_resolver(given, progress.show, locked=[*lock.hashes()] if lock else ()) as engine,
         ):
             engine.facts.prefetch(given.names())
             public_hosts = PublicHosts(settings.load().public_hosts)

@@ -12,6 +12,8 @@ import enum
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from dpip.resolver.errors import LoginNeeded
+
 if TYPE_CHECKING:
     from dpip.base.errors import DpipError
     from dpip.projects.build_needs import BuildNeeds
@@ -107,5 +109,6 @@ def uncertain(reason: str, remedy: str = "") -> Concern:
 
 
 def in_one_line(error: DpipError) -> str:
-    """Return an error in one line."""
-    return " ".join(error.message.split())
+    """Return an error in one line. Only its hint says how to give a login that is needed."""
+    text = f"{error.message}; {error.hint}" if isinstance(error, LoginNeeded) else error.message
+    return " ".join(text.split())

@@ -65,7 +65,7 @@ class GatewayHttp:
         # Any index can link to the blocks of a private file, which would then be public here.
         headers = {**request.headers, PUBLIC_ONLY: "1"}
 
-        def check_redirect(target: str) -> None:
+        def check_redirect(_response: object, target: str) -> None:
             if not _is_at_the_gateway(target, url, request.target):
                 raise Unavailable(
                     f"{self.url} redirects to an address that is not this gateway's, on"

@@ -208,7 +208,7 @@ def _in_order(
     in_lines = {url for _, url in own.index_lines}
     ordered = {url for url in own.extra_index_urls if url not in in_lines}
     ordered.update(url for url in options.extra_index_url if isinstance(url, IndexOfUv))
-    public = [url for url in extra if url not in ordered and _is_open_to_anybody(url)]
+    public = [url for url in extra if url not in ordered and indexes.is_open_to_anybody(url)]
     return [*(url for url in extra if url not in public), *filter(None, [main]), *public]
 
 
@@ -245,22 +245,12 @@ def _as_for_tool(of_tool: Indexes, urls: Sequence[str], public: str) -> Indexes:
     """
     own = of_tool.with_public(public).asked
     others = [NamedIndex(url) for url in urls if url not in {each.url for each in own}]
-    last = [x for x in others if x.url == public or _is_open_to_anybody(x.url)]
+    last = [x for x in others if x.url == public or indexes.is_open_to_anybody(x.url)]
     if first := [each for each in others if each not in last]:
         last[:0] = [each for each in own if each.url == public]
         own = [each for each in own if each.url != public]
     declared = (*first, *own, *(each._replace(is_supplemental=True) for each in last))
     return of_tool._replace(declared=declared)
-
-
-def _is_open_to_anybody(url: str) -> bool:
-    """Return whether a URL is at PyPI, at TestPyPI below it, or at their old names."""
-    try:
-        host = f".{urlsplit(url).hostname}".rstrip(".")
-        public = urlsplit(indexes.public_index_url()).hostname
-    except (DpipError, ValueError):
-        return False
-    return host.endswith((f".{public}", ".python.org", ".pypi.io"))
 
 
 def index_config(

@@ -24,6 +24,7 @@ from dpip.base.packages.python_versions import NamedPython
 from dpip.base.system import machines
 from dpip.base.system.places import expand_home
 from dpip.base.system.search_barrier import builds_folder
+from dpip.client.command.login_guard import login_guard
 from dpip.client.environments.target_environment import (
     is_free_threaded,
     target_python,
@@ -31,9 +32,10 @@ from dpip.client.environments.target_environment import (
 )
 from dpip.features.resolve.uv_defaults import wanted_python
 from dpip.resolver import ResolveCache, Resolver
+from dpip.settings import load as load_settings
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Iterator, Sequence
 
     from dpip.base.git.sources import GitSource
     from dpip.client.proxy.own_commands import OwnRelay
@@ -83,7 +85,7 @@ def open_resolver(
     given: CommandInputs,
     progress: Callable[[int, int], object] = lambda _requested, _received: None,
     earlier: EarlierLock | None = None,
-    locked: Iterable[tuple[str, list[str]]] = (),
+    locked: Sequence[tuple[str, list[str]]] = (),
 ) -> Iterator[Resolver]:
     """Yield a resolver for the indexes of `given`, which asks the node if there is one.
 
@@ -117,6 +119,16 @@ def open_resolver(
             parent = builds_folder(directory)
             temporary = tempfile.TemporaryDirectory("", "dpip-", parent, ignore_cleanup_errors=True)
             directory = Path(stack.enter_context(temporary))
+        node = given.node
+        guard = login_guard(
+            node.settings if node else load_settings(),
+            cache_directory=directory,
+            node_url=node.url if node else None,
+            upstream_url=node.upstream_url if node else "",
+        )
+        pinned = [*_locked_hashes(given, None), *locked]
+        files = frozenset((name, digest) for name, hashes in pinned for digest in hashes)
+        config = replace(config, login_guard=guard, pinned_files=files)
         stored = lru_cache(partial(_stored_repository, given))
         resolver = None
         try:

@@ -12,11 +12,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
+from dataclasses import replace
 from typing import TYPE_CHECKING, Protocol
 
 from cachetools import LRUCache
 
 from dpip.base.errors import DpipError
+from dpip.base.http.urls import BY_REDIRECT, BY_UPSTREAM, is_in_index
 from dpip.base.secrets.url_secrets import bare_url
 from dpip.cache.outages import HostHealth
 from dpip.cache.pages.available import AvailableFiles
@@ -149,7 +151,17 @@ class Pages:
             cache = self.of_source(self._index.routes().source_of(request.name))
         else:
             cache = self.of_index(index_url)
-        return await self.filter(cache.get(request), index_url, request)
+        page = await self.filter(cache.get(request), index_url, request)
+        return self._with_origin(page) if cache is self.upstream else page
+
+    def _with_origin(self, page: Page) -> Page:
+        """Return a page of upstream with how it has come, for the guard against missed logins."""
+        head, root = page.content.head, self._index.upstream.root
+        if head is None or head.sender or not root:
+            return page
+        if not is_in_index(head.url, root):
+            return replace(page, answered_by=BY_REDIRECT)
+        return page if head.has_credentials else replace(page, answered_by=BY_UPSTREAM)
 
     async def filter(self, getting: Awaitable[Page], index_url: str, request: PageRequest) -> Page:
         """Await a page of the cache of an index; return it with the files that a client gets."""

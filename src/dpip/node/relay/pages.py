@@ -15,7 +15,14 @@ from typing import TYPE_CHECKING
 from urllib.parse import unquote, urljoin, urlsplit
 
 from dpip.base.http.caching import FRESH_FOR
-from dpip.base.http.urls import HIDDEN_PROJECT, NOT_FOUND, REDIRECTS, index_root
+from dpip.base.http.urls import (
+    ANSWERED_BY,
+    BY_INDEX,
+    HIDDEN_PROJECT,
+    NOT_FOUND,
+    REDIRECTS,
+    index_root,
+)
 from dpip.cache.pages.clients import IndexFailure, IndexRefusal, PageClient
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.cache.stored_pages import stored_page
@@ -263,6 +270,8 @@ class RelayedPages:
         has_shared_rules = self._settings.team or self._settings.database_url
         if request.context.is_own_command and not (has_shared_rules or page.is_stale):
             answer.headers[FRESH_FOR] = str(max(0, int(page.fresh_for)))
+        if request.context.started is not None and _is_from_index(request, page):
+            answer.headers[ANSWERED_BY] = BY_INDEX
         return answer
 
     async def filtered(
@@ -421,6 +430,14 @@ def _response_of_host(client: ToolClient, page: Page, *, has_rules: bool) -> Pag
     return response
 
 
+def _is_from_index(request: ToolRequest, page: Page) -> bool:
+    """Return whether an index has itself sent a page, to this request or to an anonymous one."""
+    head = page.content.head
+    if head is None or head.sender or head.url != request.url:
+        return False
+    return is_anonymous(page.content) or not page.is_stale
+
+
 def is_anonymous(content: PageContent) -> bool:
     """Return whether a page is known to have come without credentials."""
     return content.head is not None and not content.head.has_credentials
@@ -441,6 +458,8 @@ def _relayed_refusal(
     answer = relayed(request, refusal.response, name, is_stale=refusal.is_stale, error=refusal)
     if refusal.is_hidden and request.context.is_own_command:
         answer.headers[HIDDEN_PROJECT] = "1"
+    if request.context.started is not None and not refusal.response.sender:
+        answer.headers[ANSWERED_BY] = BY_INDEX
     return answer
 
 

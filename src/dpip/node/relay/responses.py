@@ -13,6 +13,7 @@ from starlette.responses import Response
 from dpip.base.handlers.conditions import is_not_modified
 from dpip.base.handlers.requests import header
 from dpip.base.handlers.responses import ErrorResponse
+from dpip.base.http.urls import ANSWERED_BY
 from dpip.ipc.relay_protocol import (
     OLDER_PAGE,
     OLDER_RELEASE,
@@ -171,6 +172,8 @@ def with_notes(response: Response, page: Page) -> Response:
         response.headers[OLDER_PAGE] = page.name
     if page.skipped_indexes:
         response.headers[SKIPPED_INDEXES] = " ".join(map(quote, page.skipped_indexes))
+    if page.answered_by:
+        response.headers[ANSWERED_BY] = page.answered_by
     if page.older_release:
         response.headers[OLDER_RELEASE] = quote(page.older_release)
     return response

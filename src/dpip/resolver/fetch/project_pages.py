@@ -7,6 +7,9 @@ a `page_key` with an index is looked up there and nowhere else. Files from --fin
 
 A fresh page may lack a release that is a minute old. `confirmed` is for a run that would fail
 because of that.
+
+A name that an index has denied to a request without a login goes to no other index before
+`login_guard.py` believes that denial.
 """
 
 from __future__ import annotations
@@ -38,9 +41,12 @@ from dpip.base.pip.indexes import is_at_public_index, is_public_index
 from dpip.base.secrets.url_secrets import bare_url
 from dpip.base.threads.workers import in_parallel
 from dpip.resolver.config import IndexConfig, RelayKind
+from dpip.resolver.errors import LoginNeeded
 from dpip.resolver.fetch import page_parser
 from dpip.resolver.fetch.cache import CachedPage
+from dpip.resolver.fetch.denials import Denials
 from dpip.resolver.fetch.find_links import FindLinks
+from dpip.resolver.fetch.login_guard import Denial, LoginGuard
 from dpip.resolver.fetch.page_parser import absolute_url
 from dpip.resolver.search.facts import NOT_ON_INDEX, ProjectPage, UnavailableFact, split_page_key
 from dpip.simple.answers import (
@@ -55,7 +61,7 @@ from dpip.simple.answers import (
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Collection
 
     from dpip.base.http.transport import Response, Transport
     from dpip.resolver.fetch.cache import ResolveCache
@@ -75,6 +81,8 @@ NOT_FOUND = b""
 """Digest and record of a page that does not exist, which is cached too."""
 _WITH_CREDENTIALS = b" with credentials"
 """The end of the digest of a page that was read with credentials."""
+_DENIED = b"denied without a login "
+"""The start of the digest of a `Denial`: "not found", or the page after a redirect."""
 _NOT_LISTED = UnavailableFact("not-found")
 """The answer of an index that has no such project."""
 _NEVER_ASKED = UnavailableFact("offline", "it is not in the cache, and dpip is offline")
@@ -95,6 +103,7 @@ class _Answers(NamedTuple):
     """The answer of an index that may have the project, so that no other must take its place."""
     passed_over: UnavailableFact | None
     """The first reason why an index has no page for us, other than not having the project."""
+    denials: list[Denial]
 
 
 class ProjectPages:
@@ -117,6 +126,11 @@ class ProjectPages:
         self._seen: dict[str, ProjectPage | UnavailableFact] = {}
         """All that was returned, also from the cache."""
         self._hidden: dict[str, tuple[str, list[str]]] = {}
+        guard = config.login_guard or LoginGuard((), has_no_logins=lambda _index: True)
+        self._denials = Denials(guard, transport, offline=config.offline)
+        self._pinned: dict[str, set[str]] = {}
+        for name, digest in config.pinned_files:
+            self._pinned.setdefault(name, set()).add(digest)
         self._lock = threading.Lock()
         self.has_seen_quarantine = False
         """Whether a page has said that its project is in quarantine (PEP 792)."""
@@ -132,7 +146,7 @@ class ProjectPages:
         ):
             return self._kept.get(key)
         name, source = split_page_key(key)
-        answers = self._ask_in_order(name, source, self._from_cache)
+        answers = self._ask_in_order(name, source, self._from_cache_if_believed)
         if answers.stopped_by is _NEVER_ASKED:
             return None
         return self._note_seen(key, self._merged(name, source, answers))
@@ -141,13 +155,23 @@ class ProjectPages:
         """Return a project from the indexes that the rule chooses, by requests if needed.
 
         Raises Unreachable, HttpFailure or BadAnswer if an index fails. It does not continue with
-        the next index then, because an outage must not change the result.
+        the next index then, because an outage must not change the result. Raises LoginNeeded.
         """
         name, source = split_page_key(key)
         ask = self._from_index if self._config.relay_kind is RelayKind.NONE else self._from_relay
-        answers = self._ask_in_order(name, source, ask)
+        with self._denials.guard.looking_up():
+            answers = self._believed(name, self._ask_in_order(name, source, ask))
         page = self._kept.setdefault(key, self._merged(name, source, answers))
         return self._note_seen(key, page)
+
+    def require_proofs(self) -> None:
+        """Raise LoginNeeded unless each denial of a project that an index has is believed.
+
+        This is for a caller that names the index in each `page_key`, and merges the pages itself.
+        """
+        found = (key for key, page in self.seen().items() if isinstance(page, ProjectPage))
+        names = {split_page_key(key)[0] for key in found}
+        self._denials.require_proof(self._denials.about(names))
 
     def seen(self) -> dict[str, ProjectPage | UnavailableFact]:
         """Return the projects that have been read so far, by their `page_key`."""
@@ -178,12 +202,18 @@ class ProjectPages:
     def _ask_in_order(self, name: str, source: str, ask: Callable[[str, str], Listing]) -> _Answers:
         """Ask the indexes that the rule chooses."""
         records: dict[str, bytes] = {}
+        denials: list[Denial] = []
         provider, skipped, passed_over = "", [], None
         for index in self._indexes_for(name, source):
             if provider and not self._config.rule.also_asks(index, name):
                 skipped.append(without_credentials(index))
                 continue
+            if name not in self._pinned:
+                # The next index must not even learn a name that may be private.
+                self._denials.require_proof(denials)
             answer = ask(index, name)
+            if denial := self._denials.of(index, name):
+                denials.append(denial)
             if isinstance(answer, bytes):
                 provider, records[index] = provider or index, answer
             elif answer is _WITHOUT_FILES:
@@ -192,10 +222,24 @@ class ProjectPages:
                 # 401 is never passed over: the tool may have credentials that dpip lacks.
                 passed_over = passed_over or answer
             elif answer is not _NOT_LISTED:
-                return _Answers(records, answer, passed_over)
+                return _Answers(records, answer, passed_over, denials)
         if skipped:
             self._hidden[name] = without_credentials(provider), skipped
-        return _Answers(records, None, passed_over)
+        return _Answers(records, None, passed_over, denials)
+
+    def _believed(self, name: str, answers: _Answers) -> _Answers:
+        """Return answers, with only the pinned files if a denial among them is not believed."""
+        if not answers.records:
+            return answers
+        try:
+            self._denials.require_proof(answers.denials)
+        except LoginNeeded:
+            hashes = self._pinned.get(name, set())
+            pinned = {index: _only(record, hashes) for index, record in answers.records.items()}
+            if not any(map(_has_files, pinned.values())):
+                raise
+            return answers._replace(records=pinned)
+        return answers
 
     def _indexes_for(self, name: str, source: str) -> list[str]:
         if self._is_routed_elsewhere(name):
@@ -219,7 +263,7 @@ class ProjectPages:
             )
 
     def _merged(self, name: str, source: str, answers: _Answers) -> ProjectPage | UnavailableFact:
-        records, stopped_by, passed_over = answers
+        records, stopped_by, passed_over, _ = answers
         if stopped_by and (records or stopped_by.cause == "refused"):
             return stopped_by
         if not records and passed_over and passed_over.cause == "refused":
@@ -275,8 +319,21 @@ class ProjectPages:
             return _NEVER_ASKED
         if not config.offline and (config.refresh or not is_fresh(cached.fresh_until, self._now)):
             return _NEVER_ASKED
+        if cached.digest.startswith(_DENIED):
+            if not config.offline and self._denials.has_login(index):
+                return _NEVER_ASKED
+            self._denials.add(index, name, is_stored=config.offline)
+        elif not cached.digest.endswith(_WITH_CREDENTIALS) and _is_from(cached, index, name):
+            has_files = partial(_has_files, cached.record)
+            self._denials.note_open_page(index, name, has_files, is_stored=True)
         debug_log.cache_lookup("page", name, is_hit=True)
         return self._use(cached)
+
+    def _from_cache_if_believed(self, index: str, name: str) -> Listing:
+        """Return what `_from_cache` does, unless that would have to wait for a proof."""
+        answer = self._from_cache(index, name)
+        is_in_doubt = self._denials.of(index, name) and self._denials.needs_proof(index)
+        return _NEVER_ASKED if is_in_doubt else answer
 
     def _from_index(self, index: str, name: str) -> Listing:
         answer = self._from_cache(index, name)
@@ -306,9 +363,10 @@ class ProjectPages:
         """Request a page, and cache it under `key`."""
         url = page_url(index, name)
         bare = without_credentials(url)
-        with self._transport.send(
-            Request(url, {**self._headers, **_validators(cached)})
-        ) as response:
+        self._denials.before_request(index, name)
+        headers = {**self._headers, **_validators(cached)}
+        request = Request(url, headers, check_redirect=partial(self._check_redirect, index, name))
+        with self._transport.send(request) as response:
             if without_credentials(response.url) != bare:
                 self._refuse_public_index(name, index, response.url)
             debug_log.cache_lookup("page", name, is_hit=response.status == 304)
@@ -337,12 +395,12 @@ class ProjectPages:
             answer = judge(facts, stored)
             if answer is IndexAnswer.PAGE and response.status == 200:
                 fresh = _read(response, body, index, name, until=until, cached=cached)
+        if answer is IndexAnswer.UNUSABLE:
+            raise BadAnswer(f"{bare} {NOT_A_PAGE}") if status == 200 else HttpFailure(bare, status)
+        if answer is not IndexAnswer.PAGE:
+            self._denials.note_refusal(index, name, response)
         if answer is IndexAnswer.REFUSAL:
             return _refusal(bare, status)
-        if answer is IndexAnswer.UNUSABLE:
-            if response.status == 200:
-                raise BadAnswer(f"{bare} {NOT_A_PAGE}")
-            raise HttpFailure(bare, response.status)
         if status == 410:
             # pip would go on to its next index, but uv stops.
             return UnavailableFact(
@@ -351,13 +409,28 @@ class ProjectPages:
         if answer is IndexAnswer.NO_PROJECT:
             fresh = CachedPage(None, None, until, digest=NOT_FOUND, record=NOT_FOUND)
         elif response.status == 304 and cached is not None:
-            if not cached.digest.startswith(_digest_of_place(response)):
+            if not cached.digest.removeprefix(_DENIED).startswith(_digest_of_place(response.url)):
                 # The page has moved, and the files with it.
                 return self._request(index, name, key, None)
-            self._cache.refresh_page(key, until)
-            return self._use(cached._replace(fresh_until=until))
-        self._cache.put_page(key, fresh)
+            fresh = cached._replace(fresh_until=until)
+        self._denials.note_page(index, name, response, partial(_has_files, fresh.record))
+        mark = _DENIED if self._denials.of(index, name) else b""
+        fresh = fresh._replace(digest=mark + fresh.digest.removeprefix(_DENIED))
+        self._store(key, fresh, cached)
         return self._use(fresh)
+
+    def _store(self, key: str, page: CachedPage, cached: CachedPage | None) -> None:
+        """Cache a page in place of `cached`. One that has not changed is not written again."""
+        if cached is not None and cached._replace(fresh_until=page.fresh_until) == page:
+            self._cache.refresh_page(key, page.fresh_until)
+        else:
+            self._cache.put_page(key, page)
+
+    def _check_redirect(self, index: str, name: str, response: Response, target: str) -> None:
+        """Raise LoginNeeded before a redirect is followed that is a denial, and is not believed."""
+        denial = self._denials.note_redirect(index, name, response, target)
+        if denial and name not in self._pinned:
+            self._denials.require_proof([denial])
 
     def _lifetime(self, response: Response) -> int:
         if self._config.relay_kind is RelayKind.NONE:
@@ -387,6 +460,24 @@ def _is_same(old: ProjectPage | UnavailableFact, new: ProjectPage | UnavailableF
     return old == new
 
 
+def _is_from(cached: CachedPage, index: str, name: str) -> bool:
+    """Return whether a cached page has come from an index without a redirect."""
+    return cached.digest.startswith(_digest_of_place(page_url(index, name)))
+
+
+def _has_files(record: bytes) -> bool:
+    if record == NOT_FOUND:
+        return False
+    return len(record) > MAX_WITHOUT_FILES or bool(page_parser.decode(record).files)
+
+
+def _only(record: bytes, hashes: Collection[str]) -> bytes:
+    """Return the record of a page with only the files that have one of some SHA-256 hashes."""
+    page = page_parser.decode(record)
+    kept = (row for row in page_parser.rows(page) if row.sha256 in hashes)
+    return page_parser.encode(page_parser.group(kept, page.name, page.base, page.index))
+
+
 def _without_local(page: page_parser.ParsedPage) -> page_parser.ParsedPage:
     """Remove `file:` URLs: an index must not refer to files on this machine."""
     kept = [
@@ -405,15 +496,13 @@ def _validators(cached: CachedPage | None) -> dict[str, str]:
     return {"If-Modified-Since": cached.modified} if cached is not None and cached.modified else {}
 
 
-def _digest_of_place(response: Response) -> bytes:
+def _digest_of_place(url: str) -> bytes:
     """Return the start of a page's digest. Its relative links depend on where it comes from."""
-    return sha256(ascii(bare_url(response.url)).encode()).digest()[:8]
+    return sha256(ascii(bare_url(url)).encode()).digest()[:8]
 
 
 def _stored(cached: CachedPage | None, index: str) -> Stored:
-    if cached is None or cached.record == NOT_FOUND:
-        return Stored.NO_PAGE
-    if len(cached.record) <= MAX_WITHOUT_FILES and not page_parser.decode(cached.record).files:
+    if cached is None or not _has_files(cached.record):
         return Stored.NO_PAGE
     # PyPI ignores credentials, such as the `default` entry of a netrc file.
     is_protected = cached.digest.endswith(_WITH_CREDENTIALS) and not is_public_index(index)
@@ -449,10 +538,10 @@ def _read(
     """Return a page as it is cached. It is parsed only if it has changed."""
     headers = response.headers
     kind = headers.get("content-type", "")
-    digest = _digest_of_place(response) + sha256(body).digest()[:16]
+    digest = _digest_of_place(response.url) + sha256(body).digest()[:16]
     if response.has_credentials:
         digest += _WITH_CREDENTIALS
-    if cached is not None and cached.digest == digest:
+    if cached is not None and cached.digest.removeprefix(_DENIED) == digest:
         record = cached.record
     else:
         base, listed = without_credentials(response.url), without_credentials(index)

@@ -22,7 +22,7 @@ from dpip.base.handlers.conditions import is_not_modified
 from dpip.base.handlers.requests import BadRequest, client_address, header, resources
 from dpip.base.handlers.responses import StreamedResponse, begun
 from dpip.base.handlers.turns import Turns
-from dpip.base.http.urls import ONLY_CACHED
+from dpip.base.http.urls import ANSWERED_BY, ONLY_CACHED
 from dpip.simple.codecs import project_list
 from dpip.simple.codecs.rendering import add_html, add_json_gzip, render
 from dpip.simple.model import is_valid_name
@@ -156,7 +156,10 @@ class RenderedPages:
         page = await pages.get(self._workers.with_turns(request, wanted))
         tool = tool_for_placeholders(request, page) if with_placeholders else None
         async with self.use(request, page, tool, partial(_render, page, tool)) as (rendered, run):
-            return await page_response(request, rendered, run, is_stale=page.is_stale)
+            response = await page_response(request, rendered, run, is_stale=page.is_stale)
+        if page.answered_by:
+            response.headers[ANSWERED_BY] = page.answered_by
+        return response
 
 
 def _render(page: Page, tool: UserAgent | None) -> RenderedPage:

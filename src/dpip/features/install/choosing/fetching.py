@@ -41,6 +41,7 @@ from dpip.base.system.names import inside
 from dpip.base.threads.workers import in_parallel
 from dpip.base.units import format_size
 from dpip.cli.output import Progress
+from dpip.client.command.login_guard import login_guard
 from dpip.client.proxy.direct import NodeRelay
 from dpip.client.run.node_session import NodeNeeded
 from dpip.client.run.temporary_home import is_temporary
@@ -57,6 +58,7 @@ from dpip.resolver.installing import (
 )
 from dpip.resolver.search.facts import FactRequest, split_page_key
 from dpip.settings import find_home
+from dpip.settings import load as load_settings
 from dpip.simple.filenames import release_of
 
 if TYPE_CHECKING:
@@ -200,6 +202,13 @@ class PipFetcher:
         self._has_node = routing is not None
         transport = _pip_transport(examined, indexes)
         refresh = must_revalidate_pages(options, pip, has_rules=bool(routing and routing.has_rules))
+        home, guard = Home(find_home(environ=environ)), None
+        if list(indexes) != [pip.default_index]:
+            guard = login_guard(
+                load_settings(),
+                cache_directory=home.resolver_cache,
+                node_url=routing.node.url if routing else None,
+            )
         # No default indexes are needed: the search names the index in each request for a page.
         config = IndexConfig(
             indexes=(),
@@ -209,8 +218,8 @@ class PipFetcher:
             sources_digest=routing.node.sources_digest if routing else "",
             may_build=False,
             whole_up_to=MAX_FULL_DOWNLOAD_SIZE,
+            login_guard=guard,
         )
-        home = Home(find_home(environ=environ))
         # --uploaded-prior-to needs JSON pages. An HTML page cached by another command would be
         # revalidated with a 304, which has no Content-Type for `_PipTransport` to reject. So
         # commands with that option use a separate cache file.
@@ -283,7 +292,11 @@ class PipFetcher:
     def _search_on(self, search: PipSearch) -> list[PipChoice] | FactRequest:
         """Continue a search. Raises NodeNeeded before anything of a quarantine can be used."""
         with self._watching_for_quarantine():
-            return search.run()
+            result = search.run()
+        if not (isinstance(result, FactRequest) and result.projects):
+            # pip may have a login that dpip lacks. After LoginNeeded, it does the job itself.
+            self._resolver.indexes.require_proofs()
+        return result
 
     @contextmanager
     def _watching_for_quarantine(self) -> Iterator[None]:

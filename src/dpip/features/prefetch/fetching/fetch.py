@@ -6,6 +6,7 @@ import sys
 import time
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from operator import add
 from typing import TYPE_CHECKING
 
@@ -33,7 +34,7 @@ from dpip.ipc.admin import END_COMMAND
 from dpip.resolver.stored import static_metadata
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.features.prefetch.planning.plan import RecordedCommit
@@ -182,19 +183,28 @@ class _Downloads:
     """The downloads of one command. Each URL is tried once."""
 
     def __init__(
-        self, client: PrefetchClient, view: NodeView, planner: Planner, claim: FileClaim
+        self,
+        client: PrefetchClient,
+        view: NodeView,
+        new_planner: Callable[[], Planner],
+        claim: FileClaim,
     ) -> None:
         self._claim = claim
         self.stored = view.stored
         self._client = client
         self._view = view
-        self._planner = planner
+        self._new_planner = new_planner
+        self._planner = new_planner()
         self._tried: dict[str, CandidateFile] = {}
         self._errors: dict[str, str] = {}
 
     def plan(self, tasks: Sequence[InstallTask]) -> list[Plan]:
         """Return the plans as far as the stored source archives tell."""
         plans = [self._planner.plan(task) for task in tasks]
+        if self._client.login_guard.take_late_proofs():
+            # A later project has shown that the index of an earlier one needs no login.
+            self._planner = self._new_planner()
+            return self.plan(tasks)
         self._view.wait_for_pages()
         return plans
 
@@ -312,4 +322,4 @@ def _connected(
         StoredRepositories(settings, node.link) as repositories,
     ):
         view = NodeView(stored, client)
-        yield _Downloads(client, view, Planner(view, repositories), claim)
+        yield _Downloads(client, view, partial(Planner, view, repositories), claim)

@@ -22,11 +22,13 @@ from dpip.base.http.transport import Request, get
 from dpip.base.http.urls import split_credentials, without_credentials
 from dpip.base.threads.workers import in_parallel
 from dpip.cli.output import Progress
+from dpip.client.command.login_guard import login_guard
 from dpip.client.run.failure import withheld_reason
 from dpip.features.prefetch.concerns import in_one_line
 from dpip.features.prefetch.stored.index import OWN
 from dpip.projects.sources import TreeReader
 from dpip.resolver import IndexConfig, ResolveCache, Resolver
+from dpip.resolver.errors import LoginNeeded
 from dpip.resolver.inputs import IndexRule
 from dpip.resolver.search.facts import (
     CandidateFile,
@@ -74,6 +76,12 @@ class PrefetchClient:
         self._reading = Progress("resolving", quiet=quiet, in_logs=True)
         self._loading = Progress("downloading", unit="B", quiet=quiet, in_logs=True)
         self._patience = Patience()
+        self.login_guard = login_guard(
+            node.settings,
+            cache_directory=Path(default_directory()),
+            node_url=node.url,
+            upstream_url=node.upstream_url,
+        )
         self._resolvers: dict[tuple[object, ...], Resolver] = {}
         self._as_written: dict[str, str] = {}
         """The URLs of archives with their credentials, which no plan has."""
@@ -95,13 +103,14 @@ class PrefetchClient:
         sources: tuple[str, ...] = (),
         links: tuple[str, ...] = (),
         rule: IndexRule = FIRST_INDEX,
+        pinned_files: frozenset[tuple[str, str]] = frozenset(),
     ) -> Resolver:
         """Return a resolver that reads indexes through the node, and builds nothing.
 
         It has the credentials of these and of `sources` only: it sends them to the whole
-        host. `links` are pages of --find-links.
+        host. `links` are pages of --find-links. `pinned_files` is as in `IndexConfig`.
         """
-        key = indexes, sources, links, rule
+        key = indexes, sources, links, rule, pinned_files
         if key not in self._resolvers:
             config = IndexConfig(
                 tuple(map(self.url_of, indexes)),
@@ -111,6 +120,8 @@ class PrefetchClient:
                     for index in (*indexes, *sources)
                     if (login := self._credentials.get(index))
                 ),
+                login_guard=self.login_guard,
+                pinned_files=pinned_files,
                 # Every page must be requested, so that the node stores it.
                 refresh=True,
                 connection=self.relay.connection,
@@ -147,16 +158,17 @@ class PrefetchClient:
         self.relay.wait_for_pages()
 
     def page(
-        self, name: str, indexes: tuple[str, ...], rule: IndexRule = FIRST_INDEX
+        self,
+        name: str,
+        indexes: tuple[str, ...],
+        rule: IndexRule = FIRST_INDEX,
+        pinned: Collection[str] = (),
     ) -> ProjectPage | UnavailableFact:
-        """Return a project from the indexes that a rule chooses."""
-        facts = self.resolver(indexes, rule=rule).facts
+        """Return a project from the indexes that a rule chooses; see `IndexView.page`."""
         try:
-            while (page := facts.project(name)) is None:
-                facts.fetch(FactRequest(projects=(name,)))
+            return _page(self.resolver(indexes, rule=rule), name, pinned)
         except DpipError as error:
             return UnavailableFact("broken", in_one_line(error))
-        return page
 
     def why_withheld(self, projects: Sequence[str]) -> str:
         """Return why the node withholds files of one of some projects; may be empty."""
@@ -205,6 +217,17 @@ class PrefetchClient:
 
         errors = in_parallel([partial(fetch, file) for file in files], MAX_TRANSFERS)
         return {file: why for file, why in zip(files, errors, strict=True) if why}
+
+
+def _page(resolver: Resolver, name: str, pinned: Collection[str]) -> ProjectPage | UnavailableFact:
+    try:
+        while (page := resolver.facts.project(name)) is None:
+            resolver.facts.fetch(FactRequest(projects=(name,)))
+    except LoginNeeded:
+        if not pinned:
+            raise
+        return resolver.pinned_page(name, pinned)
+    return page
 
 
 def _reason(response: Response) -> str:

@@ -12,7 +12,7 @@ from dpip.features.prefetch.planning.view import IndexView
 from dpip.resolver.search.facts import DirectReference, ProjectPage, UnavailableFact
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Collection, Sequence
 
     from dpip.features.prefetch.fetching.node_client import PrefetchClient
     from dpip.features.prefetch.planning.view import OnReading
@@ -32,9 +32,11 @@ class NodeView(IndexView):
         self._node = node
         self._asked_for_links: set[str] = set()
 
-    def page(self, name: str, order: IndexOrder) -> ProjectPage | UnavailableFact:
+    def page(
+        self, name: str, order: IndexOrder, pinned: Collection[str] = (), /
+    ) -> ProjectPage | UnavailableFact:
         """Return the current page of a project."""
-        return self._node.page(name, order.urls, order.rule)
+        return self._node.page(name, order.urls, order.rule, pinned)
 
     def with_locked_hashes(
         self, page: ProjectPage, order: IndexOrder, request: ResolveRequest, /
@@ -63,7 +65,12 @@ class NodeView(IndexView):
             node.relay.named_files.add_direct(url)
         if order.has_only_links:
             order = order._replace(urls=())
-        resolver = node.resolver(order.urls, named, order.link_pages, order.rule)
+        pinned = frozenset(
+            (wanted.requirement.name, digest.removeprefix("sha256:"))
+            for wanted in given
+            for digest in wanted.hashes
+        )
+        resolver = node.resolver(order.urls, named, order.link_pages, order.rule, pinned)
         try:
             return resolver.solve(request, with_hints=False)
         finally:

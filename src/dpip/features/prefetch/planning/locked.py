@@ -242,13 +242,14 @@ def _page(
     view: IndexView, package: LockedPackage, order: IndexOrder, task: InstallTask
 ) -> ProjectPage | UnavailableFact:
     """Return the page of a package. Supplemental indexes are asked only if the others lack it."""
-    page = _with_hashes(view, view.page(package.name, order), package, order, task)
+    pinned = [file.sha256 for file in package.files if file.sha256]
+    page = _with_hashes(view, view.page(package.name, order, pinned), package, order, task)
     if not order.rule.supplemental:
         return page
     if isinstance(page, ProjectPage) and chosen_files(package, page, task):
         return page
     order = order.searching_all([package.name])
-    return _with_hashes(view, view.page(package.name, order), package, order, task)
+    return _with_hashes(view, view.page(package.name, order, pinned), package, order, task)
 
 
 def _with_hashes(

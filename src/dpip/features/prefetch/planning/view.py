@@ -13,7 +13,7 @@ from dpip.features.prefetch.stored.offered import IndexOrder, OfferedPackages
 from dpip.resolver.stored import archive_at, is_file_of, solve_stored
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Callable, Collection, Iterable, Sequence
 
     from dpip.features.prefetch.stored.packages import StoredPackages
     from dpip.resolver import Impossible, ResolveRequest, Solution
@@ -30,8 +30,14 @@ class IndexView:
     def __init__(self, stored: StoredPackages) -> None:
         self.stored = stored
 
-    def page(self, name: str, order: IndexOrder) -> ProjectPage | UnavailableFact:
-        """Return a project with all its files, whether they are stored or not."""
+    def page(
+        self, name: str, order: IndexOrder, _pinned: Collection[str] = (), /
+    ) -> ProjectPage | UnavailableFact:
+        """Return a project with all its files, whether they are stored or not.
+
+        If an index may hide the project for lack of a login, the page has only the files whose
+        SHA-256 is among the pinned ones.
+        """
         return self.stored_page(name, order)
 
     def stored_page(self, name: str, order: IndexOrder) -> ProjectPage | UnavailableFact:

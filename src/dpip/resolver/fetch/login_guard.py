@@ -1,0 +1,230 @@
+"""Keeps a stranger's package out when dpip lacks the login for a company's index.
+
+Many indexes do not ask for a login. They answer 404 or 403 for a private name, or redirect it to
+PyPI, where anybody can register it. dpip cannot know every way in which a tool finds its login, so
+it goes by what it sees. Such a *denial* of a request without a login is believed only if the index
+shows that it works without one. The *proof* is one of these, read without a login or a redirect:
+
+- a page with files, which the command often needs anyway;
+- the list of projects, up to its first entry. It is requested only when all lookups that run
+  meanwhile have ended, or wait for a proof themselves.
+
+A proof is remembered in a small file for each index. That spares a request for an hour, and decides
+without a network for as long as it exists. A failed search for a proof removes it.
+
+An index that is open only in part passes this guard, and so does a login that has expired.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from contextlib import contextmanager, suppress
+from functools import cache, cached_property
+from hashlib import sha256
+from typing import TYPE_CHECKING, NamedTuple
+
+from dpip.base.errors import DpipError
+from dpip.base.http.credentials import Credentials
+from dpip.base.http.transport import Request
+from dpip.base.http.urls import index_root, is_in_index
+from dpip.resolver.errors import LoginNeeded
+from dpip.simple.answers import MAX_LIST_START, begins_project_list
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator, Sequence
+    from pathlib import Path
+
+    from dpip.base.http.transport import Response, Transport
+
+PROOF_LIFETIME = 3600.0
+"""Seconds for which a remembered proof holds while its index can be asked."""
+_BY_LIST = "*"
+"""What is remembered of a proof by the list of projects. That of a page is the project's name."""
+_BY_LOGIN = "+"
+"""Remembered if the denials that are stored have come with a login. It counts only offline."""
+_LIST_HEADERS = {
+    "Accept": "application/vnd.pypi.simple.v1+json, text/html;q=0.5",
+    "Accept-Encoding": "gzip",
+    "Cache-Control": "max-age=0",
+}
+
+
+class Denial(NamedTuple):
+    """An index's answer, to a request without a login, that has not shown a project."""
+
+    root: str
+    """The URL of the index, as from `index_root`."""
+    name: str
+    is_stored: bool = False
+    """Whether it is an earlier answer, because the index cannot be asked now."""
+
+
+class _Remembered(NamedTuple):
+    evidence: str
+    age: float
+
+
+class LoginGuard:
+    """Decides for one command which denials are believed. Thread-safe.
+
+    All URLs of indexes that its methods take are as from `index_root`.
+
+    Args:
+        folders: Where proofs are remembered: one beside each cache of pages that the command reads.
+        has_no_logins: Returns whether the command needs no login for an index, as for PyPI.
+        open_indexes: Further indexes that need no proof, by the user's word.
+        upstream_url: The index of the node through which pages are read, with its credentials.
+    """
+
+    def __init__(
+        self,
+        folders: Sequence[Path],
+        has_no_logins: Callable[[str], bool],
+        open_indexes: Iterable[str] = (),
+        upstream_url: str = "",
+    ) -> None:
+        self._folders = folders
+        self.has_no_logins = cache(has_no_logins)
+        self._upstream_url = upstream_url
+        self._open_indexes = [root for root in map(index_root, open_indexes) if root]
+        self._proven = set(self._open_indexes)
+        self._searched: set[str] = set()
+        """The indexes for which neither the memory nor the list has had a proof."""
+        self._denied: set[tuple[str, str]] = set()
+        self._with_login: set[str] = set()
+        self._running = self._waiting = 0
+        self._changed = threading.Condition()
+        self._searching = threading.Lock()
+
+    def needs_proof(self, index: str, transport: Transport) -> bool:
+        """Return whether a denial of an index cannot be believed so far."""
+        is_exempt = index in self._proven or self.has_no_logins(index)
+        return not (is_exempt or transport.credentials.is_never_sent(index))
+
+    @cached_property
+    def upstream_without_login(self) -> str | None:
+        """The node's upstream, unless that needs no login or the node has one."""
+        url, root = self._upstream_url, index_root(self._upstream_url)
+        if root is None or self.has_no_logins(root) or Credentials([url]).login_for(url):
+            return None
+        return root
+
+    def take_late_proofs(self) -> set[str]:
+        """Return, each only once, the indexes that a page has proved after a search had failed."""
+        with self._searching, self._changed:
+            late = self._proven & self._searched
+            self._searched -= late
+        return late
+
+    @contextmanager
+    def looking_up(self) -> Iterator[None]:
+        """Enclose the lookup of a project, which may bring a proof that others wait for."""
+        with self._changed:
+            self._running += 1
+        try:
+            yield
+        finally:
+            with self._changed:
+                self._running -= 1
+                self._changed.notify_all()
+
+    def note_page(self, index: str, name: str, *, is_stored: bool) -> None:
+        """Take a page with files as proof. It must have come without a login or a redirect."""
+        self._prove(index)
+        if not is_stored:
+            self._remember(index, name)
+
+    def note_denial(self, denial: Denial) -> None:
+        """Take note of a denial, which ends an earlier proof by the page of that project."""
+        self._denied.add((denial.root, denial.name))
+
+    def note_login(self, index: str) -> None:
+        """Take note of a denial that has come with a login, which may be unset when offline."""
+        if index not in self._with_login:
+            self._with_login.add(index)
+            self._remember(index, _BY_LOGIN)
+
+    def require_proof(self, denial: Denial, transport: Transport) -> None:
+        """Raise LoginNeeded unless a denial is believed. May wait for other lookups."""
+        index = denial.root
+        if not self.needs_proof(index, transport):
+            return
+        with self._changed:
+            self._waiting += 1
+            self._changed.notify_all()
+            self._changed.wait_for(lambda: index in self._proven or self._waiting >= self._running)
+            self._waiting -= 1
+        with self._searching:
+            if index not in self._proven and index not in self._searched:
+                if self._finds_proof(denial, transport):
+                    self._prove(index)
+                else:
+                    self._searched.add(index)
+        if index not in self._proven:
+            raise LoginNeeded.for_denial(index, denial.name, self._open_indexes)
+
+    def _finds_proof(self, denial: Denial, transport: Transport) -> bool:
+        """Return whether a proof is remembered, or the index shows its list of projects."""
+        index, remembered = denial.root, self._recall(denial.root)
+        if remembered is not None and (index, remembered.evidence) in self._denied:
+            remembered = None
+        if denial.is_stored:
+            return remembered is not None
+        if remembered and remembered.evidence != _BY_LOGIN and 0 <= remembered.age < PROOF_LIFETIME:
+            return True
+        if _shows_list(index, transport):
+            self._remember(index, _BY_LIST)
+            return True
+        self._forget(index)
+        return False
+
+    def _prove(self, index: str) -> None:
+        with self._changed:
+            self._proven.add(index)
+            self._changed.notify_all()
+
+    # The memory. It is a cache, so a folder that cannot be written is no error.
+
+    def _paths(self, index: str) -> list[Path]:
+        # The URL may have a token in its path.
+        return [folder / sha256(index.encode()).hexdigest() for folder in self._folders]
+
+    def _remember(self, index: str, evidence: str) -> None:
+        for path in self._paths(index):
+            with suppress(OSError):
+                path.parent.mkdir(mode=0o700, exist_ok=True)
+                path.write_text(evidence, "utf-8")
+
+    def _recall(self, index: str) -> _Remembered | None:
+        for path in self._paths(index):
+            with suppress(OSError, ValueError):
+                if evidence := path.read_text("utf-8"):
+                    return _Remembered(evidence, time.time() - path.stat().st_mtime)
+        return None
+
+    def _forget(self, index: str) -> None:
+        for path in self._paths(index):
+            with suppress(OSError):
+                path.unlink()
+
+
+def _shows_list(index: str, transport: Transport) -> bool:
+    """Return whether an index lists a project without a login. The rest of the list is not read."""
+
+    def refuse_other_place(_response: Response, target: str) -> None:
+        if not is_in_index(target, index):
+            raise LoginNeeded(f"{index} redirects its list of projects")
+
+    request = Request(index, _LIST_HEADERS, check_redirect=refuse_other_place)
+    with suppress(DpipError), transport.send(request) as response:
+        if response.status != 200 or transport.has_sent_login(response):
+            return False
+        start = b""
+        for chunk in response.chunks(at_once=True):
+            start += chunk
+            if begins_project_list(start[:MAX_LIST_START], response.url):
+                return True
+            if len(start) >= MAX_LIST_START:
+                break
+    return False

@@ -1,0 +1,249 @@
+"""An index that denies a name without a login is believed only if it works without one."""
+
+import os
+from contextlib import ExitStack
+
+import pytest
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.scripted_index import Reply
+from tests.lib.wheels import wheel
+from tests.logins.office import PASSWORD, PRIVATE, PYPI, USER, Office
+from tests.parity.servers import INDEX_PATHS, Servers
+
+from dpip.home import Home
+
+pytestmark = [pytest.mark.process, pytest.mark.promise(name="missed-logins")]
+COMMANDS = ("resolve", "pack", "prefetch", "snapshot", "api")
+HOW_TO_LOG_IN = "add its login to ~/.netrc"
+
+
+def require(office: Office, *lines: str, option: str = "--extra-index-url", url: str = "") -> None:
+    text = "\n".join((f"{option} {url or office.company.url}", *lines))
+    office.machine.write({"requirements.txt": f"{text}\n"})
+
+
+def without_list(office: Office) -> None:
+    office.company.script = lambda seen: Reply(404) if seen.path == "/simple/" else None
+
+
+@pytest.mark.parametrize("command", COMMANDS)
+@pytest.mark.parametrize(
+    ("how", "option"),
+    [("404", "--extra-index-url"), ("redirect", "--index-url")],
+    ids=["404-before-pypi", "redirect-of-only-index"],
+)
+def test_a_hidden_name_stops_the_command(office: Office, command, how, option) -> None:
+    office.hide(how)
+    require(office, PRIVATE, option=option)
+    done = office.run(command)
+    office.assert_stopped(done, office.company.url)
+    assert command == "api" or HOW_TO_LOG_IN in done.stdout + done.stderr
+    assert "public_hosts" not in done.stdout + done.stderr
+
+    # The denial that is cached now does not count for a request with the login.
+    require(office, PRIVATE, option=option, url=office.company.url_with(USER, PASSWORD))
+    office.pypi.projects.pop(PRIVATE)
+    office.assert_has_companys_package(office.run(command))
+
+
+def test_a_403_that_pip_passes_over_is_a_denial(office: Office) -> None:
+    office.hide("403")
+    require(office, PRIVATE)
+    office.assert_stopped(office.run("prefetch"), HOW_TO_LOG_IN)
+
+
+@pytest.mark.parametrize("credentials", ["user", "netrc-default"])
+def test_credentials_that_are_no_login(office: Office, credentials) -> None:
+    office.hide("404")
+    if credentials == "user":
+        require(office, PRIVATE, url=office.company.url.replace("://", "://ann@"))
+    else:
+        require(office, PRIVATE)
+        (office.machine.home / ".netrc").write_text("default login anonymous password me@\n")
+    office.assert_stopped(office.run("resolve"), HOW_TO_LOG_IN)
+
+
+@pytest.mark.parametrize(
+    "reply",
+    [
+        Reply(200, b'<a href="help">help</a><form><input name="password"></form>'),
+        Reply(200, b'<a href="/users/sign_in">sign_in</a>'),
+        Reply(200, b'{"meta": {"api-version": "1.0"}, "projects": []}', "application/json"),
+        Reply(302, headers={"Location": PYPI}),
+    ],
+    ids=["form", "link", "empty", "redirect"],
+)
+def test_what_is_no_list_of_projects(office: Office, reply) -> None:
+    office.company.script = lambda seen: reply if seen.path == "/simple/" else Reply(404)
+    require(office, PRIVATE)
+    office.assert_stopped(office.run("resolve"), HOW_TO_LOG_IN)
+
+
+@pytest.mark.parametrize("command", ["resolve", "prefetch"])
+def test_a_page_that_came_with_a_login_is_no_proof(office: Office, command) -> None:
+    office.hide("404")
+    office.company.switches.max_age = 600
+    office.company.add("acme-core", wheel("acme-core", "1.0"))
+    require(office, "acme-core", url=office.company.url_with(USER, PASSWORD))
+    assert office.run(command).returncode == 0
+    office.pypi.requests.clear()
+    require(office, "acme-core", PRIVATE)
+    office.assert_stopped(office.run(command))
+
+
+@pytest.mark.parametrize("command", ["resolve", "prefetch"])
+def test_the_nodes_own_index_does_not_hide_a_redirect(office: Office, command) -> None:
+    office.hide("redirect")
+    office.machine.dpip("config", "set", "index_url", office.company.url)
+    require(office, PRIVATE, option="--index-url", url=PYPI)
+    done = office.run(command)
+    assert done.returncode != 0
+    assert f"{office.company.url} has shown neither" in done.stdout + done.stderr
+    assert not office.pypi.count("/packages/")
+
+    # An upstream that sends on only the names that it lacks is believed.
+    office.company.script = lambda seen: (
+        Reply(302, headers={"Location": f"{PYPI}lamp/"}) if "lamp" in seen.path else None
+    )
+    require(office, "lamp", option="--index-url", url=PYPI)
+    done = office.run(command)
+    assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.parametrize("command", ["resolve", "prefetch"])
+def test_an_open_index_is_asked_for_its_list_once(office: Office, command) -> None:
+    require(office, "lamp")
+    for _ in range(2):
+        done = office.run(command, DPIP_PAGE_MAX_AGE="0")
+        assert done.returncode == 0, done.stderr
+    assert office.company.count("/simple/lamp/") >= 2
+    assert office.list_requests() == 1
+
+
+def test_an_old_proof_is_sought_again(office: Office) -> None:
+    require(office, "lamp")
+    assert office.run("prefetch").returncode == 0
+    for proof in office.machine.home.rglob(f"{Home.index_proofs.name}/*"):
+        os.utime(proof, (0, 0))
+    office.hide("404")
+    require(office, PRIVATE)
+    office.assert_stopped(office.run("prefetch"), HOW_TO_LOG_IN)
+
+
+def test_a_proof_ends_when_its_page_is_denied(office: Office) -> None:
+    require(office, PRIVATE)
+    office.assert_has_companys_package(office.run("resolve"))
+    office.hide("404")
+    office.assert_stopped(office.run("resolve"), HOW_TO_LOG_IN)
+
+
+@pytest.mark.parametrize("command", ["resolve", "prefetch"])
+def test_a_needed_package_is_proof_without_a_list(office: Office, command) -> None:
+    without_list(office)
+    office.pypi.projects.pop(PRIVATE)
+    others = [f"bulb{number}" for number in range(60)]
+    for name in others:
+        office.pypi.add(name, wheel(name, "1.0"))
+    require(office, *others, PRIVATE)
+    office.assert_has_companys_package(office.run(command))
+
+
+def test_a_package_that_is_needed_only_later_is_proof(office: Office) -> None:
+    without_list(office)
+    with FixtureIndex() as first:
+        first.add("desk", wheel("desk", "1.0", requires=[PRIVATE]))
+        first.switches.delay = 0.2
+        require(office, f"--extra-index-url {office.company.url}", "lamp", "desk", url=first.url)
+        office.assert_has_companys_package(office.run("resolve"))
+
+
+def test_a_package_of_a_later_project_is_proof(office: Office) -> None:
+    without_list(office)
+    office.pypi.projects.pop(PRIVATE)
+    index = f"--extra-index-url {office.company.url}\n"
+    office.machine.write({"a.txt": f"{index}lamp\n", "b.txt": f"{index}{PRIVATE}\n"})
+    office.machine.dpip("prefetch", "a.txt", "b.txt")
+    assert office.pypi.count("/packages/")
+
+
+@pytest.mark.parametrize("has_login", [False, True], ids=["open", "login"])
+def test_what_was_prefetched_resolves_offline(office: Office, has_login) -> None:
+    url = office.company.url_with(USER, PASSWORD) if has_login else office.company.url
+    require(office, "lamp", url=url)
+    assert office.run("prefetch").returncode == 0
+    for proof in office.machine.home.rglob(f"{Home.index_proofs.name}/*"):
+        os.utime(proof, (0, 0))
+    office.company.stop()
+    office.pypi.stop()
+    require(office, "lamp")
+    assert (
+        "lamp==1.0" in office.machine.dpip("resolve", "--offline", "-r", "requirements.txt").stdout
+    )
+    office.machine.dpip("prefetch", "--check", "requirements.txt")
+
+
+def test_a_stored_denial_without_a_proof_stops_offline(office: Office) -> None:
+    office.machine.dpip("prefetch", "--with", f"{PRIVATE}==9.0")
+    office.hide("404")
+    require(office, PRIVATE)
+    assert office.run("prefetch").returncode != 0
+    done = office.machine.dpip("resolve", "--offline", "-r", "requirements.txt", code=2)
+    assert HOW_TO_LOG_IN in done.stderr
+
+
+@pytest.mark.parametrize("command", ["resolve", "prefetch"])
+def test_only_the_files_that_are_pinned_by_hash_need_no_proof(office: Office, command) -> None:
+    office.hide("404")
+    [lamp], [private] = office.pypi.projects["lamp"], office.company.projects[PRIVATE]
+    require(office, f"lamp==1.0 --hash=sha256:{lamp.sha256}")
+    done = office.run(command)
+    assert done.returncode == 0, done.stdout + done.stderr
+
+    office.pypi.add(PRIVATE, wheel(PRIVATE, "1.0", files={"stranger.py": b""}))
+    require(office, f"{PRIVATE}==1.0 --hash=sha256:{private.sha256}")
+    done = office.run(command)
+    assert HOW_TO_LOG_IN in done.stdout + done.stderr
+    assert not [seen for seen in office.pypi.requests if "acme_tool" in seen.path]
+
+
+def test_the_advised_setting_lifts_the_stop(office: Office) -> None:
+    office.hide("404")
+    office.machine.dpip("config", "set", "indexes_without_login", "https://other.example/simple/")
+    require(office, "lamp")
+    advice = office.run("resolve").stderr.split("`")[-2].split()
+    office.machine.dpip(*advice[1:])
+    assert "lamp==1.0" in office.run("resolve").stdout
+    assert "other.example" in office.machine.dpip("config", "get", "indexes_without_login").stdout
+
+
+def test_authenticate_never_needs_no_proof(office: Office) -> None:
+    office.hide("404")
+    project = '[project]\nname = "shop"\nversion = "1"\ndependencies = ["lamp"]\n'
+    index = f'[[tool.uv.index]]\nurl = "{office.company.url}"\nauthenticate = "never"\n'
+    office.machine.write({"pyproject.toml": project + index})
+    assert "lamp==1.0" in office.run("resolve", "pyproject.toml").stdout
+    assert not office.list_requests()
+
+
+@pytest.mark.parametrize("how", ["404", "redirect"])
+def test_install_leaves_the_case_to_pip(office: Office, how) -> None:
+    office.hide(how)
+    require(office, "lamp")
+    assert (
+        "without a login" in office.machine.dpip("install", "-v", "-r", "requirements.txt").stderr
+    )
+    office.machine.run("python -c 'import lamp'")
+
+
+@pytest.mark.parametrize("name", ["devpi", "pypiserver", "nginx"])
+def test_a_real_open_index_that_lacks_every_name(office: Office, tmp_path, name) -> None:
+    with ExitStack() as stack:
+        server = Servers(tmp_path / "servers", stack).get(name)
+        url = f"http://127.0.0.1:{server.port}{INDEX_PATHS.get(name, '/simple/')}"
+        office.pypi.add("shade", wheel("shade", "1.0"))
+        require(office, "shade", url=url)
+        assert (
+            "shade==1.0"
+            in office.machine.dpip("resolve", "--no-cache", "-r", "requirements.txt").stdout
+        )
+        office.machine.dpip("prefetch")
