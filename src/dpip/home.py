@@ -160,7 +160,7 @@ class Home:
     resolver_cache = _Entry("resolve")
     """Used to find the dependencies of what `dpip install` installs, and a mirror selects."""
     index_proofs = _Entry("index-proofs")
-    """Which indexes have worked without a login, see `dpip.resolver.fetch.login_guard`."""
+    """Which indexes have worked without a login, see `dpip.resolver.login_guard`."""
     lock_summaries = _Entry("lock-summaries")
     """What commands have read from lock files, see `dpip.client.command.lock_files`."""
     repositories = _Entry("repositories")

@@ -41,6 +41,8 @@ class Office:
         def script(seen: Seen) -> Reply | None:
             if seen.headers.get("authorization") == basic(USER, PASSWORD):
                 return None
+            if not seen.path.startswith("/simple/"):
+                return Reply(401)
             if how == "redirect":
                 return Reply(302, headers={"Location": PYPI + seen.path.removeprefix("/simple/")})
             return Reply(int(how))

@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import os
 import shlex
-from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.base.errors import UsageError
 from dpip.base.files.upwards import upwards
-from dpip.base.http.credentials import Credentials, Login, from_keyring
+from dpip.base.http.credentials import KnownLogin, Login, from_keyring
 from dpip.base.http.urls import (
     Origin,
     index_root,
@@ -17,20 +15,22 @@ from dpip.base.http.urls import (
     split_credentials,
     without_credentials,
 )
+from dpip.base.secrets.token_shapes import VARIABLE
 from dpip.projects.lookup import BY_NAME, PROJECT_TOOLS
 from dpip.projects.model import (
     NamedIndex,
     name_in_variables,
 )
-from dpip.projects.poetry import upload_repositories
 from dpip.tools.files import (
     PROJECT_FILE,
     read_toml,
+    why_not_understood,
 )
 from dpip.tools.uv_workspace import workspace_root
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
+    from pathlib import Path
 
     from dpip.projects.inputs import ProjectInputs
 
@@ -67,54 +67,74 @@ def configured_indexes(folder: Path, environ: Mapping[str, str]) -> list[NamedIn
 def credentials_of(index: NamedIndex, environ: Mapping[str, str]) -> tuple[str, str] | None:
     """Return the user name and password that the user has set for the name of an index.
 
-    If the user's own settings have an index of that name, they are only for the host of that one.
-    Otherwise any cloned project could get them by using the same name. The tools do not check this.
-    A login that a tool has stored is there for every command, and so always needs such an index.
+    If the user's own settings of that tool have an index of that name, they are only for the host
+    of that one. Otherwise any cloned project could get them by using the same name. The tools do
+    not check this. A login that a tool has stored is there for every command, and so always needs
+    such an index.
     """
     if not index.name:
         return None
     tool = BY_NAME[index.tool]
-    if login := tool.login(index.name, environ):
-        hosts = _own_hosts(index.name, environ)
+    if login := tool.login(index, environ):
+        hosts = _own_hosts(index, environ)
         return None if hosts and _host(index.url) not in hosts else login
-    stored = tool.stored_login(index.name, environ)
-    if stored is None or _host(index.url) not in _own_hosts(index.name, environ):
+    stored = tool.stored_login(index, environ)
+    if stored is None or _host(index.url) not in _own_hosts(index, environ):
         return None
     user, password = stored
     # Where it can, a tool keeps only the user name in its file.
     return stored if password else from_keyring([tool.keyring_prefix + index.name], user)
 
 
-def _unused_login(index: NamedIndex, environ: Mapping[str, str]) -> str | None:
-    """Return a sentence about a stored login that `credentials_of` does not give to an index.
+def known_logins(
+    indexes: Iterable[NamedIndex], environ: Mapping[str, str]
+) -> dict[str, KnownLogin]:
+    """Return by URL the indexes that their tools would not ask without a login.
 
-    A command has to stop then: an index may send a caller without a login on to PyPI.
+    dpip must not either: an index may send a caller without a login on to PyPI. Whether a login is
+    sent, this one or another, shows only before a request (`resolver/login_guard.py`).
     """
+    return {
+        root: known
+        for index in indexes
+        if (root := index_root(index.url)) and (known := _known_login(index, environ))
+    }
+
+
+def _known_login(index: NamedIndex, environ: Mapping[str, str]) -> KnownLogin | None:
+    to_netrc = "add its login to ~/.netrc"
+    if variable := VARIABLE.search(" ".join((index.url, *(index.login or ())))):
+        if not environ.get(variable[1]):
+            return KnownLogin(f"the variable {variable[1]} is not set", f"set it, or {to_netrc}")
+        why = f"this command does not read {variable[0]}, because a clone could name any secret"
+        return KnownLogin(why, to_netrc)
     tool = BY_NAME.get(index.tool)
-    if not (tool and index_root(index.url) and tool.stored_login(index.name, environ)):
+    if tool is None or not index.name:
         return None
-    if tool.login(index.name, environ) or _host(index.url) in _own_hosts(index.name, environ):
-        return None
-    if index.login or Credentials([index.url]).find(index.url):
+    for path in tool.login_files(environ):
+        if reason := why_not_understood(path):
+            return KnownLogin(f"{path} cannot be read: {reason}", "mend that file")
+    in_variables = tool.login(index, environ)
+    if not (in_variables or tool.stored_login(index, environ)):
         return None
     name, url = shlex.quote(index.name), shlex.quote(without_credentials(index.url))
-    return (
-        f"{index.tool}'s login for {name} is not used, because any project could give that name to"
-        f" its own host; if this is yours, {tool.login_advice.format(name=name, url=url)}"
-    )
+    hosts, login = _own_hosts(index, environ), f"{index.tool}'s login for {name}"
+    if _host(index.url) in hosts:
+        return KnownLogin(f"dpip has found no password in {login}", to_netrc)
+    why = f"{login} is not used, because any project could give that name to its own host"
+    if in_variables and not hosts:
+        return KnownLogin(why, f"if this is yours, name the folder of its project, or {to_netrc}")
+    return KnownLogin(why, f"if this is yours, {tool.login_advice.format(name=name, url=url)}")
 
 
-def _own_hosts(name: str, environ: Mapping[str, str]) -> set[Origin | None]:
-    """Return the hosts that the user's own settings give to the index `name`."""
-    # At the root of the file system, tools find no project, and read only the user's files.
-    own = [
-        *configured_indexes(Path(Path.cwd().anchor), environ),
-        *upload_repositories(name, environ),
-    ]
+def _own_hosts(index: NamedIndex, environ: Mapping[str, str]) -> set[Origin | None]:
+    """Return the hosts that the user's own settings of an index's tool give to its name."""
     # `Acme` and `acme` have the same variables, so they count as one name.
-    name = name_in_variables(name)
-    named = (index for index in own if name_in_variables(index.name) == name)
-    return {_host(index.url) for index in named if index.url}
+    name = name_in_variables(index.name)
+    own = BY_NAME[index.tool].users_indexes(index.name, environ)
+    return {
+        _host(named.url) for named in own if named.url and name_in_variables(named.name) == name
+    }
 
 
 def credentials_in_variables(folder: Path, environ: Mapping[str, str]) -> dict[str, Login]:
@@ -147,26 +167,13 @@ def credentials_in(indexes: Iterable[NamedIndex]) -> dict[str, Login]:
     return found
 
 
-def check_logins(indexes: Iterable[NamedIndex], environ: Mapping[str, str]) -> None:
-    """Raise UsageError if an index would be asked without the login that its tool has stored."""
-    for index in indexes:
-        if reason := _unused_login(index, environ):
-            raise UsageError(reason)
-
-
-def login_in_variables(index: NamedIndex, environ: Mapping[str, str]) -> str | None:
-    """Return the URL of an index whose only login is one that its tool takes from variables."""
-    url = without_credentials(index.url)
-    has_login = split_credentials(index.expanded(environ).url) != split_credentials(index.url)
-    return url if has_login and index_root(url) and not Credentials().find(url) else None
-
-
 def note_index(index: NamedIndex, inputs: ProjectInputs, environ: Mapping[str, str]) -> NamedIndex:
-    """Return an index with its variables expanded. Add its login and written URL to `inputs`."""
+    """Return an index with its variables expanded. Add it, and its login, to `inputs`."""
     real = index.expanded(environ)
     if real.url:
         inputs.written[real.url] = index.url
     if index_root(real.url):
+        inputs.named_indexes.append(real)
         credentials = real.login or credentials_of(real, environ)
         if login := _login(real, credentials):
             inputs.credentials.append(login.url_of(real.url))

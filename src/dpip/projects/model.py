@@ -6,6 +6,7 @@ Each command imports this module before it starts a tool, so it must be quick to
 from __future__ import annotations
 
 import re
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from dpip.base.http.urls import index_root
@@ -24,7 +25,6 @@ from dpip.tools.uv_merge import UvSetting
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Iterator, Mapping
-    from pathlib import Path
 
     from dpip.base.http.invitation import Invitation
     from dpip.projects.inputs import ProjectInputs
@@ -251,13 +251,22 @@ class ProjectTool:
         """Return the indexes that the tool may use in any command: one tool may start another."""
         return self.configured(command.project, command.environ)
 
-    def login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str] | None:
-        """Return the user name and the password that variables give to the index `name`."""
+    def login(self, index: NamedIndex, environ: Mapping[str, str]) -> tuple[str, str] | None:
+        """Return the user name and the password that variables give to the name of an index."""
         return None
 
-    def stored_login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str] | None:
-        """Return the tool's stored login for the index `name`, whatever URL a project gives it."""
+    def stored_login(self, index: NamedIndex, environ: Mapping[str, str]) -> tuple[str, str] | None:
+        """Return the tool's stored login for the name of an index, whatever its URL is."""
         return None
+
+    def login_files(self, environ: Mapping[str, str]) -> list[Path]:
+        """Return the user's files that have only logins, unlike those of `settings`."""
+        return []
+
+    def users_indexes(self, name: str, environ: Mapping[str, str]) -> Iterable[NamedIndex]:
+        """Return the indexes in the user's own files and variables, at least those of a name."""
+        # At the root of the file system, tools find no project, and read only the user's files.
+        return self.configured(Path(Path.cwd().anchor), environ)
 
     def settings(self, path: Path, environ: Mapping[str, str]) -> dict[Path, Table]:
         """Return the tool's settings for installing `path`, by file, except those read with it."""
@@ -331,12 +340,6 @@ class ProjectTool:
     def how_to_name_index(self, team: Invitation) -> str:
         """Return how a project names the index of a team, as a part of a sentence."""
         return f"add {team.private_url} to its indexes"
-
-
-def login_in(environ: Mapping[str, str], prefix: str) -> tuple[str, str] | None:
-    """Return the login in two variables such as `UV_INDEX_ACME_USERNAME` and `…_PASSWORD`."""
-    login = environ.get(f"{prefix}_USERNAME", ""), environ.get(f"{prefix}_PASSWORD", "")
-    return login if any(login) else None
 
 
 def name_in_variables(name: str) -> str:

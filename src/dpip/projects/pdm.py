@@ -117,15 +117,15 @@ class _Pdm(ProjectTool):
     def possible(self, command: CommandLine) -> Iterable[NamedIndex]:
         return self.configured(root_of(command), command.environ) if command.may_start(PDM) else ()
 
-    def login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str] | None:
+    def login(self, index: NamedIndex, environ: Mapping[str, str]) -> tuple[str, str] | None:
         # The variables may have only the password, and the files the user name.
-        has_variable = name == "pypi" and environ.get("PDM_PYPI_PASSWORD")
-        return self.stored_login(name, environ) if has_variable else None
+        has_variable = index.name == "pypi" and environ.get("PDM_PYPI_PASSWORD")
+        return self.stored_login(index, environ) if has_variable else None
 
-    def stored_login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str] | None:
+    def stored_login(self, index: NamedIndex, environ: Mapping[str, str]) -> tuple[str, str] | None:
         # At the root of the file system there is no project, and so these are the user's files.
         files = self.settings(Path(Path.cwd().anchor, PROJECT_FILE), environ)
-        login = _login(_stored_sources(files, environ).get(name, {}))
+        login = _login(_stored_sources(files, environ).get(index.name, {}))
         return login if any(login) else None
 
     def settings(self, path: Path, environ: Mapping[str, str]) -> dict[Path, Table]:

@@ -6,7 +6,7 @@ A supplemental source is asked only if those before it have no version that meet
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal
 
 from dpip.base.errors import UsageError
 from dpip.base.http.own_urls import is_of_any_setup
@@ -18,7 +18,6 @@ from dpip.projects.model import (
     NamedIndex,
     PartSelection,
     ProjectTool,
-    login_in,
     name_in_variables,
     repeated,
 )
@@ -41,6 +40,8 @@ if TYPE_CHECKING:
 
 
 _PRIORITIES = ("default", "primary", "secondary", "supplemental", "explicit")
+_Place = Literal["variable", "project", "user"]
+"""Where a setting is: in a variable, in the project's poetry.toml, or in a file of the user."""
 
 
 class _Poetry(ProjectTool):
@@ -71,7 +72,9 @@ class _Poetry(ProjectTool):
         document = read_toml(path)
         settings = table(document, "tool", "poetry")
         priorities = [str(row.get("priority", "primary")) for row in rows(settings, "source")]
-        sources = self.declared(path, document)
+        sources = [
+            _with_projects_login(source, environ) for source in self.declared(path, document)
+        ]
         for source in sources:
             if not source.url and source.name.lower() != "pypi":
                 raise UsageError(f"{path}: the source {source.name!r} has no url")
@@ -111,16 +114,24 @@ class _Poetry(ProjectTool):
         url = str(next(filter(None, urls), ""))
         return "" if is_of_any_setup(url) else url
 
-    def login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str] | None:
-        # poetry refuses a source "pypi" that has a URL. Its variables hold the token for uploads.
-        name = name_in_variables(name)
-        return None if name == "PYPI" else login_in(environ, f"POETRY_HTTP_BASIC_{name}")
+    def login(self, index: NamedIndex, environ: Mapping[str, str]) -> tuple[str, str] | None:
+        login, places = _merged_login(index, environ)
+        return login if "variable" in places and "user" not in places else None
 
-    def stored_login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str] | None:
-        row = table(read_toml(poetry_folder(environ) / "auth.toml"), "http-basic", name)
-        if not row or name.lower() == "pypi":
-            return None
-        return str(row.get("username", "")), str(row.get("password", ""))
+    def stored_login(self, index: NamedIndex, environ: Mapping[str, str]) -> tuple[str, str] | None:
+        login, places = _merged_login(index, environ)
+        return login if places else None
+
+    def login_files(self, environ: Mapping[str, str]) -> list[Path]:
+        return [poetry_folder(environ) / "auth.toml"]
+
+    def users_indexes(self, name: str, environ: Mapping[str, str]) -> Iterator[NamedIndex]:
+        """Yield the user's repositories, which share the logins of sources with the same name."""
+        settings = table(read_toml(poetry_folder(environ) / "config.toml"), "repositories")
+        for repository in settings:
+            yield NamedIndex(str(table(settings, repository).get("url")), name=repository)
+        if url := _variable(environ, "REPOSITORIES", name, "URL"):
+            yield NamedIndex(url, name=name)
 
     def settings(self, path: Path, environ: Mapping[str, str]) -> dict[Path, Table]:
         files = (path.with_name("poetry.toml"), poetry_folder(environ) / "config.toml")
@@ -203,10 +214,40 @@ def poetry_dependencies(settings: Table) -> Iterator[tuple[str, Table]]:
                 yield name, row
 
 
-def upload_repositories(name: str, environ: Mapping[str, str]) -> Iterator[NamedIndex]:
-    """Yield the user's repositories, which share the logins of sources with the same name."""
-    settings = table(read_toml(poetry_folder(environ) / "config.toml"), "repositories")
-    for repository in settings:
-        yield NamedIndex(str(table(settings, repository).get("url")), name=repository)
-    if url := environ.get(f"POETRY_REPOSITORIES_{name_in_variables(name)}_URL"):
-        yield NamedIndex(url, name=name)
+def _merged_login(
+    source: NamedIndex, environ: Mapping[str, str]
+) -> tuple[tuple[str, str], set[_Place]]:
+    """Return the login of a source and the places of its parts, which poetry finds one by one."""
+    files: dict[Path, _Place] = {}
+    if source.file:
+        files[source.file.with_name("poetry.toml")] = "project"
+    files |= {poetry_folder(environ) / name: "user" for name in ("auth.toml", "config.toml")}
+    places: set[_Place] = set()
+
+    def value_of(key: str) -> str:
+        if text := _variable(environ, "HTTP_BASIC", source.name, key.upper()):
+            places.add("variable")
+            return text
+        for path, place in files.items():
+            if value := table(read_toml(path), "http-basic", source.name).get(key):
+                places.add(place)
+                return str(value)
+        return ""
+
+    if source.name.lower() == "pypi":
+        # poetry refuses a source "pypi" that has a URL. That name has the token for uploads.
+        return ("", ""), places
+    return (value_of("username"), value_of("password")), places
+
+
+def _with_projects_login(source: NamedIndex, environ: Mapping[str, str]) -> NamedIndex:
+    """Add a login that is all in poetry.toml. The project may send that to any host."""
+    login, places = _merged_login(source, environ)
+    return source._replace(login=login) if places == {"project"} and login[1] else source
+
+
+def _variable(environ: Mapping[str, str], setting: str, name: str, key: str) -> str | None:
+    """Return poetry's variable for a key of a source. A dot in the name may be kept or replaced."""
+    spellings = name.upper().replace("-", "_"), name_in_variables(name)
+    values = (environ.get(f"POETRY_{setting}_{spelling}_{key}") for spelling in spellings)
+    return next(filter(None, values), None)

@@ -24,7 +24,6 @@ from dpip.projects.model import (
     NamedIndex,
     ProjectTool,
     is_deciding,
-    login_in,
     name_in_variables,
     only_guides_resolving,
 )
@@ -107,8 +106,10 @@ class _Uv(ProjectTool):
     def possible(self, command: CommandLine) -> Iterable[NamedIndex]:
         return written_indexes(possible_settings(command.argv, command.folder, command.environ))
 
-    def login(self, name: str, environ: Mapping[str, str]) -> tuple[str, str] | None:
-        return login_in(environ, f"UV_INDEX_{name_in_variables(name)}")
+    def login(self, index: NamedIndex, environ: Mapping[str, str]) -> tuple[str, str] | None:
+        prefix = f"UV_INDEX_{name_in_variables(index.name)}"
+        login = environ.get(f"{prefix}_USERNAME", ""), environ.get(f"{prefix}_PASSWORD", "")
+        return login if any(login) else None
 
     def settings(self, path: Path, environ: Mapping[str, str]) -> dict[Path, Table]:
         folder = Path(os.path.normpath(path.absolute().parent))

@@ -42,7 +42,7 @@ files into requests, may use more.
     locking                     from a solution to a lock file
     installing                  the files that pip would choose
     packing                     from a solution to a program that installs it elsewhere
-    fetch.login_guard           whether an index that was asked without a login is believed
+    login_guard                 whether an index that was asked without a login is believed
     errors                      what can go wrong
 
 Each name in `__all__` is imported when it is first used, because `dpip install` imports this module

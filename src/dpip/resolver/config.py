@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.base.http.transport import HttpRelay
-    from dpip.resolver.fetch.login_guard import LoginGuard
+    from dpip.resolver.login_guard import LoginGuard
     from dpip.resolver.search.facts import PackageSource
     from dpip.resolver.search.request import UserRequirement
     from dpip.simple.routing import Routes

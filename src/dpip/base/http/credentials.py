@@ -1,8 +1,9 @@
 """Credentials of indexes: from the URL, from netrc, from uv's store, or from the keyring.
 
 Secrets stay in this file's objects: they are never part of a message, a cache key, or an
-output. The keyring may prompt and start programs, so it is asked only after a 401, and only
-once for each index. uv's setting `authenticate` changes that for an index; see `Login`.
+output. The keyring may prompt and start programs, so it is asked only after a 401 or for a user
+without a password, and only once for each index. uv's setting `authenticate` changes that for an
+index; see `Login`.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from urllib.parse import quote, urlsplit
 from dpip.base.errors import UsageError
 from dpip.base.files import toml
 from dpip.base.http.urls import index_root, origin_of, split_credentials, without_credentials
+from dpip.base.secrets.token_shapes import VARIABLE
 from dpip.base.system.places import uv_data
 from dpip.base.system.programs import absolute_search_path, find_program
 
@@ -65,6 +67,14 @@ class Login(NamedTuple):
         return url if self.authenticate == "auto" else f"{url}{_POLICY}{self.authenticate}"
 
 
+class KnownLogin(NamedTuple):
+    """That the user has a login for an index, and what to say if it is not sent."""
+
+    why: str
+    """Why it may not be sent, as a sentence."""
+    hint: str
+
+
 def split_policy(written: str) -> tuple[str, str]:
     """Return a result of `Login.url_of` as a plain URL, and the index's `authenticate`."""
     url, _, policy = written.partition(_POLICY)
@@ -87,6 +97,7 @@ class Credentials:
     ) -> None:
         self._by_host: dict[tuple[str, str], UserAndPassword] = {}
         self._use_keyring = use_keyring
+        self._unread_file: str | None = None
         self._asked: set[str] = set()
         self._asking = threading.Lock()
         self._indexes: dict[str, UserAndPassword | None] = {}
@@ -106,9 +117,12 @@ class Credentials:
         return basic(*found) if found else None
 
     def login_for(self, url: str) -> str | None:
-        """Return what `find` does, unless that is a user alone, or netrc's entry for any host."""
+        """Return what `find` does, unless that is no login.
+
+        A user alone is none, nor is netrc's entry for any host, or a variable without its value.
+        """
         found = self._find(url)
-        if found is None or not found[1]:
+        if found is None or not found[1] or VARIABLE.fullmatch(found[1]):
             return None
         entries = self._netrc.hosts if self._netrc else {}
         if urlsplit(url).hostname not in entries and "default" in entries:
@@ -116,6 +130,12 @@ class Credentials:
             if found == (user, password):
                 return None
         return basic(*found)
+
+    @property
+    def unread_file(self) -> str | None:
+        """Which file with logins cannot be read, as a sentence; None if all can."""
+        _ = self._netrc, self._logins_of_uv
+        return self._unread_file
 
     def is_never_sent(self, url: str) -> bool:
         """Return whether the index of a URL has uv's `authenticate = "never"`."""
@@ -135,10 +155,13 @@ class Credentials:
         return own
 
     def for_first_request(self, url: str) -> str | None:
-        """Return what `find` does, unless the index must always get a login. Raises UsageError."""
+        """Return what `find` does, unless the index has to get a login first. Raises UsageError."""
         bare = without_credentials(url)
         if self._policy_for(bare) != "always":
-            return self.find(url)
+            # A user without a password is how uv and pip are told to look into the keyring.
+            found = self._find(url)
+            lacks_password = found is not None and not found[1] and self._is_at_index(bare)
+            return self.ask_keyring(url) if lacks_password else self.find(url)
         known = self._of_index(bare) or self._stored_by_uv(bare, None) or self._of_host(bare)
         if authorization := self.find(url) if known and known[1] else self.ask_keyring(url):
             return authorization
@@ -165,6 +188,9 @@ class Credentials:
                 elif entry:
                     self._by_host[scheme, host.lower()] = entry
         return self.find(bare)
+
+    def _is_at_index(self, url: str) -> bool:
+        return self._index_of(url) in self._indexes
 
     def _policy_for(self, url: str) -> str | None:
         return self._policies.get(index_root(self._index_of(url))) if self._policies else None
@@ -197,7 +223,15 @@ class Credentials:
 
     @cached_property
     def _logins_of_uv(self) -> list[tuple[str, UserAndPassword]]:
-        return _read_logins_of_uv() if self._use_keyring else []
+        if not self._use_keyring:
+            return []
+        folder = Path(os.environ.get("UV_CREDENTIALS_DIR") or uv_data(os.environ) / "credentials")
+        path = folder / "credentials.toml"
+        try:
+            return _read_logins_of_uv(path) if os.access(path, os.F_OK) else []
+        except (OSError, ValueError, LookupError, TypeError, AttributeError):
+            self._unread_file = f"{path} cannot be read"
+            return []
 
     def _of_index(self, url: str) -> UserAndPassword | None:
         own = self._indexes.get(self._index_of(url))
@@ -223,8 +257,14 @@ class Credentials:
             return None
         try:
             return netrc.netrc(path)
-        except (netrc.NetrcParseError, OSError, UnicodeDecodeError):
-            return None
+        except netrc.NetrcParseError as error:
+            # Its message may quote a password.
+            self._unread_file = f"{path} has an error in line {error.lineno} or just before it"
+        except UnicodeDecodeError:
+            self._unread_file = f"{path} is not in UTF-8"
+        except OSError as error:
+            self._unread_file = f"{path} cannot be read: {error.strerror}"
+        return None
 
 
 class RenewedCredentials:
@@ -308,16 +348,13 @@ def basic(user: str, password: str) -> str:
     return "Basic " + b64encode(f"{user}:{password}".encode()).decode()
 
 
-def _read_logins_of_uv() -> list[tuple[str, UserAndPassword]]:
+def _read_logins_of_uv(path: Path) -> list[tuple[str, UserAndPassword]]:
     """Return the logins of `uv auth login`, each with the URL that it is for, the longest first."""
-    folder = Path(os.environ.get("UV_CREDENTIALS_DIR") or uv_data(os.environ) / "credentials")
     logins = []
-    # uv itself reports a damaged file.
-    with suppress(OSError, ValueError, LookupError, TypeError, AttributeError):
-        for row in toml.parse((folder / "credentials.toml").read_text("utf-8"))["credential"]:
-            root, user = index_root(row["service"]), str(row.get("username", ""))
-            if root and "password" in row:
-                logins.append((root, (user, str(row["password"]))))
+    for row in toml.parse(path.read_text("utf-8")).get("credential", ()):
+        root, user = index_root(row["service"]), str(row.get("username", ""))
+        if root and "password" in row:
+            logins.append((root, (user, str(row["password"]))))
     return sorted(logins, key=lambda pair: len(pair[0]), reverse=True)
 
 

@@ -1,4 +1,4 @@
-"""Makes a command's guard against missed logins (`resolver/fetch/login_guard.py`) from settings."""
+"""Makes a command's guard against missed logins (`resolver/login_guard.py`) from settings."""
 
 from __future__ import annotations
 
@@ -8,11 +8,13 @@ from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.pip.indexes import is_open_to_anybody
 from dpip.client.node.own_urls import own_urls
 from dpip.home import Home
-from dpip.resolver.fetch.login_guard import LoginGuard
+from dpip.resolver.login_guard import LoginGuard
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
     from pathlib import Path
 
+    from dpip.base.http.credentials import KnownLogin
     from dpip.settings import Settings
 
 
@@ -22,10 +24,12 @@ def login_guard(
     cache_directory: Path | None = None,
     node_url: str | None = None,
     upstream_url: str = "",
+    known_logins: Mapping[str, KnownLogin] | None = None,
 ) -> LoginGuard:
     """Return the guard of a command that reads pages from the resolver's cache, the node, or both.
 
-    `upstream_url` is that of the node, with its credentials.
+    `upstream_url` is that of the node, with its credentials. `known_logins` is from the function of
+    that name in `projects/indexes.py`.
     """
     folders = [cache_directory / Home.index_proofs.name] if cache_directory else []
     if node_url:
@@ -37,4 +41,6 @@ def login_guard(
         # The node has the tokens for itself and for its team's server.
         return node_url is not None and bool(own_urls(settings)._replace(node=node_url).find(index))
 
-    return LoginGuard(folders, has_no_logins, settings.indexes_without_login, upstream_url)
+    return LoginGuard(
+        folders, has_no_logins, settings.indexes_without_login, upstream_url, known_logins
+    )

@@ -37,7 +37,7 @@ from dpip.features.guard.policy.in_force import rules_in_force
 from dpip.features.resolve.options import IndexOfUv
 from dpip.home import Home
 from dpip.ipc.process import read_record
-from dpip.projects.indexes import check_logins, note_index
+from dpip.projects.indexes import note_index
 from dpip.projects.model import Indexes, NamedIndex
 from dpip.projects.sources import TreeReader
 from dpip.resolver import BuildOptions, IndexConfig, RelayKind
@@ -221,8 +221,6 @@ def add_indexes_of_tool(
     indexes becomes the main one, so that pip, given the output, does not ask PyPI either.
     """
     found = [note_index(each, inputs, os.environ) for each in project.indexes.declared]
-    if not options.offline:
-        check_logins(found, os.environ)
     if options.index_url:
         found = [each._replace(url="") if each.is_default else each for each in found]
     indexes = project.indexes._replace(declared=tuple(found))

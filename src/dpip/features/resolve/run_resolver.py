@@ -31,6 +31,8 @@ from dpip.client.environments.target_environment import (
     target_version,
 )
 from dpip.features.resolve.uv_defaults import wanted_python
+from dpip.projects.indexes import known_logins
+from dpip.projects.model import NamedIndex
 from dpip.resolver import ResolveCache, Resolver
 from dpip.settings import load as load_settings
 
@@ -43,6 +45,7 @@ if TYPE_CHECKING:
     from dpip.features.resolve.options import ResolveOptions
     from dpip.resolver import Explanation
     from dpip.resolver.locking import EarlierLock
+    from dpip.resolver.login_guard import LoginGuard
 
 
 def with_default_python(options: ResolveOptions) -> ResolveOptions:
@@ -119,16 +122,9 @@ def open_resolver(
             parent = builds_folder(directory)
             temporary = tempfile.TemporaryDirectory("", "dpip-", parent, ignore_cleanup_errors=True)
             directory = Path(stack.enter_context(temporary))
-        node = given.node
-        guard = login_guard(
-            node.settings if node else load_settings(),
-            cache_directory=directory,
-            node_url=node.url if node else None,
-            upstream_url=node.upstream_url if node else "",
-        )
         pinned = [*_locked_hashes(given, None), *locked]
         files = frozenset((name, digest) for name, hashes in pinned for digest in hashes)
-        config = replace(config, login_guard=guard, pinned_files=files)
+        config = replace(config, login_guard=_login_guard(given, directory), pinned_files=files)
         stored = lru_cache(partial(_stored_repository, given))
         resolver = None
         try:
@@ -149,6 +145,18 @@ def open_resolver(
             raise
         for line in warnings_of_node(resolver):
             options.warn(line)
+
+
+def _login_guard(given: CommandInputs, directory: Path) -> LoginGuard:
+    node, config = given.node, given.index_config
+    indexes = [*map(NamedIndex, (*config.indexes, *config.find_links)), *given.inputs.named_indexes]
+    return login_guard(
+        node.settings if node else load_settings(),
+        cache_directory=directory,
+        node_url=node.url if node else None,
+        upstream_url=node.upstream_url if node else "",
+        known_logins=known_logins(indexes, os.environ),
+    )
 
 
 def warnings_of_node(resolver: Resolver) -> list[str]:

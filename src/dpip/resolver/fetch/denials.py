@@ -13,13 +13,13 @@ from dpip.base.http.urls import (
     is_in_index,
     without_credentials,
 )
-from dpip.resolver.fetch.login_guard import Denial
+from dpip.resolver.login_guard import Denial
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable
 
     from dpip.base.http.transport import Response, Transport
-    from dpip.resolver.fetch.login_guard import LoginGuard
+    from dpip.resolver.login_guard import LoginGuard
 
 
 class Denials:
@@ -56,8 +56,14 @@ class Denials:
         has_logins = not self.guard.has_no_logins(_root(index))
         return has_logins and self._transport.credentials.login_for(index) is not None
 
+    def lacks_login(self, index: str) -> bool:
+        """Return whether an index must not be asked, because its login would not be sent."""
+        return not self._offline and self.guard.missing_login(index, self._transport) is not None
+
     def before_request(self, index: str, name: str) -> None:
-        """Forget an index's last answer about a project, because it is asked again."""
+        """Raise LoginNeeded if an index `lacks_login`. Else forget its last answer about a name."""
+        if not self._offline and (error := self.guard.missing_login(index, self._transport)):
+            raise error
         self._found.pop((index, name), None)
 
     def add(self, index: str, name: str, *, is_stored: bool, denied_by: str = "") -> Denial:

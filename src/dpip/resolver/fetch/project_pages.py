@@ -46,8 +46,8 @@ from dpip.resolver.fetch import page_parser
 from dpip.resolver.fetch.cache import CachedPage
 from dpip.resolver.fetch.denials import Denials
 from dpip.resolver.fetch.find_links import FindLinks
-from dpip.resolver.fetch.login_guard import Denial, LoginGuard
 from dpip.resolver.fetch.page_parser import absolute_url
+from dpip.resolver.login_guard import Denial, LoginGuard
 from dpip.resolver.search.facts import NOT_ON_INDEX, ProjectPage, UnavailableFact, split_page_key
 from dpip.simple.answers import (
     LOGIN_HINT,
@@ -315,7 +315,7 @@ class ProjectPages:
     def _from_cache(self, index: str, name: str) -> Listing:
         """Return the answer of one index if the cache has it, and it needs no confirmation."""
         config, cached = self._config, self._cache.page(self._cache_key(index, name))
-        if cached is None:
+        if cached is None or self._denials.lacks_login(index):
             return _NEVER_ASKED
         if not config.offline and (config.refresh or not is_fresh(cached.fresh_until, self._now)):
             return _NEVER_ASKED

@@ -8,14 +8,17 @@ from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from operator import add
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base import debug_log
 from dpip.base.errors import DpipError
+from dpip.base.files.cache_directory import default_directory
 from dpip.base.http.credentials import Login
 from dpip.base.http.urls import index_root, split_credentials
 from dpip.base.system.claims import FileClaim
 from dpip.cli.text import printable
+from dpip.client.command.login_guard import login_guard
 from dpip.client.proxy.own_commands import HomeNode, OwnRelay
 from dpip.features.prefetch.concerns import missing
 from dpip.features.prefetch.fetching.check import checked
@@ -313,10 +316,21 @@ def _connected(
         credentials.update(task.needs.credentials)
     if upstream and (of_upstream := split_credentials(node.upstream_url)[1]):
         credentials.setdefault(upstream, Login(*of_upstream))
+    guard = login_guard(
+        settings,
+        cache_directory=Path(default_directory()),
+        node_url=node.url,
+        upstream_url=node.upstream_url,
+        known_logins={
+            url: known for task in tasks for url, known in task.needs.known_logins.items()
+        },
+    )
     with (
         node.link.announcing_waits(),
         closing(
-            PrefetchClient(node, OwnRelay(node, connection, relayed), credentials, quiet=quiet)
+            PrefetchClient(
+                node, OwnRelay(node, connection, relayed), credentials, guard, quiet=quiet
+            )
         ) as client,
         stored_packages(settings, relayed, upstream, connection) as stored,
         StoredRepositories(settings, node.link) as repositories,

@@ -22,7 +22,6 @@ from dpip.base.http.transport import Request, get
 from dpip.base.http.urls import split_credentials, without_credentials
 from dpip.base.threads.workers import in_parallel
 from dpip.cli.output import Progress
-from dpip.client.command.login_guard import login_guard
 from dpip.client.run.failure import withheld_reason
 from dpip.features.prefetch.concerns import in_one_line
 from dpip.features.prefetch.stored.index import OWN
@@ -46,6 +45,7 @@ if TYPE_CHECKING:
     from dpip.base.http.transport import Response
     from dpip.client.proxy.own_commands import HomeNode, OwnRelay
     from dpip.ipc.answers import ReportedError
+    from dpip.resolver.login_guard import LoginGuard
 
 MAX_ERROR = 2**16
 """Maximum size of an error response in bytes."""
@@ -67,6 +67,7 @@ class PrefetchClient:
         node: HomeNode,
         relay: OwnRelay,
         credentials: Mapping[str, Login],
+        login_guard: LoginGuard,
         *,
         quiet: bool,
     ) -> None:
@@ -76,12 +77,7 @@ class PrefetchClient:
         self._reading = Progress("resolving", quiet=quiet, in_logs=True)
         self._loading = Progress("downloading", unit="B", quiet=quiet, in_logs=True)
         self._patience = Patience()
-        self.login_guard = login_guard(
-            node.settings,
-            cache_directory=Path(default_directory()),
-            node_url=node.url,
-            upstream_url=node.upstream_url,
-        )
+        self.login_guard = login_guard
         self._resolvers: dict[tuple[object, ...], Resolver] = {}
         self._as_written: dict[str, str] = {}
         """The URLs of archives with their credentials, which no plan has."""

@@ -15,7 +15,7 @@ from dpip.base.pip.program import PipMissing
 from dpip.client.node.own_urls import index_behind_pip, own_urls
 from dpip.features.prefetch.reading.needs import Installer
 from dpip.projects import uv
-from dpip.projects.indexes import configured_indexes, credentials_in
+from dpip.projects.indexes import configured_indexes, credentials_in, known_logins
 from dpip.projects.model import Indexes, NamedIndex
 from dpip.settings import load as load_settings
 
@@ -50,11 +50,14 @@ def with_indexes(needs: Needs, project: UserProject) -> Needs:
     # Scripts and members have rows of their own, which only their sources name.
     policies = (split_policy(url) for inputs, _ in parts for url in inputs.credentials)
     of_sources = [NamedIndex(url, authenticate=policy) for url, policy in policies]
+    declared = (*of_sources, *configured, *project.indexes.declared, *more)
+    of_parts = (index for inputs, _ in parts for index in inputs.named_indexes)
     return replace(
         needs,
+        known_logins=known_logins((*needs.indexes.declared, *declared, *of_parts), os.environ),
         indexes=completed(needs.indexes),
         indexes_of_uv_pip=needs.indexes_of_uv_pip and completed(needs.indexes_of_uv_pip),
-        credentials=credentials_in((*of_sources, *configured, *project.indexes.declared, *more)),
+        credentials=credentials_in(declared),
     )
 
 

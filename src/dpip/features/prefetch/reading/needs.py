@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping, Sequence
 
     from dpip.base.git.sources import GitSource
-    from dpip.base.http.credentials import Login
+    from dpip.base.http.credentials import KnownLogin, Login
     from dpip.features.prefetch.concerns import Concern, ConcernKind
     from dpip.features.prefetch.recordings import RecordedFile, Recording
     from dpip.projects.build_needs import BuildNeeds
@@ -199,6 +199,8 @@ class Needs:
     """For a file of pip in which `uv pip` finds more indexes."""
     credentials: Mapping[str, Login] = field(default_factory=dict, repr=False)
     """User names and passwords by index."""
+    known_logins: Mapping[str, KnownLogin] = field(default_factory=dict, repr=False)
+    """The indexes that its tool would not ask without a login."""
     limits: ToolLimits = field(default_factory=ToolLimits)
     concerns: tuple[Concern, ...] = ()
     concerns_of_builds: tuple[Concern, ...] = ()

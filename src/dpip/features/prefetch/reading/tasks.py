@@ -41,12 +41,9 @@ from dpip.features.prefetch.reading.search import find
 from dpip.features.prefetch.reading.unread import unread_files, unread_script
 from dpip.projects import conda
 from dpip.projects.indexes import (
-    check_logins,
     configured_indexes,
     credentials_in,
     credentials_in_variables,
-    login_in_variables,
-    project_indexes,
 )
 from dpip.projects.lookup import tool_of
 from dpip.projects.reader import is_project
@@ -304,17 +301,12 @@ def _depends_on(task: InstallTask, other: InstallTask) -> bool:
     return any(each.requirement.name in other.needs.not_from_index for each in given)
 
 
-def _credentials_in_variables(places: Sequence[Path]) -> Mapping[str, Login]:
+def _credentials_in_variables(places: Sequence[Path]) -> dict[str, Login]:
     # Variables know an index by its name only. Any project below could claim it for its own host.
-    folder = places[0].resolve() if len(places) == 1 else Path.cwd()
-    indexes = project_indexes(folder)
-    check_logins(indexes, os.environ)
-    for url in filter(None, (login_in_variables(index, os.environ) for index in indexes)):
-        sys.stderr.write(
-            "note: prefetch puts no variable into a URL, because a clone could name any secret;"
-            f" if {printable(url)} needs a login, add it to ~/.netrc\n"
-        )
-    return credentials_in_variables(folder, os.environ)
+    credentials: dict[str, Login] = {}
+    for folder in [Path.cwd(), *places] if len(places) != 1 else places:
+        credentials |= credentials_in_variables(folder.resolve(), os.environ)
+    return credentials
 
 
 # Recordings

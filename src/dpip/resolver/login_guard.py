@@ -12,6 +12,8 @@ shows that it works without one. The *proof* is one of these, read without a log
 A proof is remembered in a small file for each index. That spares a request for an hour, and decides
 without a network for as long as it exists. A failed search for a proof removes it.
 
+If dpip knows of a login that it does not send, it does not even ask that index (`missing_login`).
+
 An index that is open only in part passes this guard, and so does a login that has expired.
 """
 
@@ -25,14 +27,14 @@ from hashlib import sha256
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DpipError
-from dpip.base.http.credentials import Credentials
+from dpip.base.http.credentials import Credentials, KnownLogin
 from dpip.base.http.transport import Request
 from dpip.base.http.urls import index_root, is_in_index
 from dpip.resolver.errors import LoginNeeded
 from dpip.simple.answers import MAX_LIST_START, begins_project_list
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
     from pathlib import Path
 
     from dpip.base.http.transport import Response, Transport
@@ -75,6 +77,7 @@ class LoginGuard:
         has_no_logins: Returns whether the command needs no login for an index, as for PyPI.
         open_indexes: Further indexes that need no proof, by the user's word.
         upstream_url: The index of the node through which pages are read, with its credentials.
+        known_logins: The indexes that must not be asked without a login.
     """
 
     def __init__(
@@ -83,10 +86,12 @@ class LoginGuard:
         has_no_logins: Callable[[str], bool],
         open_indexes: Iterable[str] = (),
         upstream_url: str = "",
+        known_logins: Mapping[str, KnownLogin] | None = None,
     ) -> None:
         self._folders = folders
         self.has_no_logins = cache(has_no_logins)
         self._upstream_url = upstream_url
+        self._known_logins = known_logins or {}
         self._open_indexes = [root for root in map(index_root, open_indexes) if root]
         self._proven = set(self._open_indexes)
         self._searched: set[str] = set()
@@ -96,6 +101,22 @@ class LoginGuard:
         self._running = self._waiting = 0
         self._changed = threading.Condition()
         self._searching = threading.Lock()
+
+    def missing_login(self, url: str, transport: Transport) -> LoginNeeded | None:
+        """Return the error for an index that would be asked without a login that dpip knows of.
+
+        `url` is that of the index, or of a page of --find-links. It may have credentials.
+        """
+        index, credentials = index_root(url), transport.credentials
+        if index is None or self.has_no_logins(index) or credentials.is_never_sent(index):
+            return None
+        known = self._known_logins.get(index)
+        if known is None and index not in self._open_indexes and credentials.unread_file:
+            known = KnownLogin(credentials.unread_file, "mend that file")
+        # No other login helps an index that has a variable in its path.
+        if known is None or (credentials.login_for(url) and "${" not in index):
+            return None
+        return LoginNeeded(f"{index} is not asked without its login: {known.why}", hint=known.hint)
 
     def needs_proof(self, index: str, transport: Transport) -> bool:
         """Return whether a denial of an index cannot be believed so far."""
