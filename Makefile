@@ -315,7 +315,7 @@ bench-koi: $(STAMP) ## speed: Run the benchmarks of koinode
 
 # All of benchmarks/results.md.
 .PHONY: bench
-bench: bench-page ## speed: Run all benchmarks, and write their tables
+bench: bench-page ## speed: Run the benchmarks of benchmarks/results.md, and write their tables
 
 # bench-serve, bench-node, bench-dedup, …: one for each module in benchmarks/. OPTIONS are passed on.
 bench-%: $(STAMP) ## speed: Run one module of benchmarks/, as in make bench-install

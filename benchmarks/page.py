@@ -25,18 +25,16 @@ PAGE = ROOT / "benchmarks" / "results.md"
 CHART = ROOT / "docs" / "images" / "installs.svg"
 _TABLE = re.compile(r"<!-- (benchmarks\.(\w+).*?) -->\n(.*?)<!-- end -->", re.DOTALL)
 _RATIO = re.compile(r"(?m)^\| (\S+) \| `(.+)`, (\w+ node) \| [^|]+ \| ([\d.]+) \|")
-_IN_KOINODE = {"koi"}
 _COLOURS = {"cold node": "#8a97a8", "warm node": "#2f7ed8", "no node": "#2f7ed8"}
 _LEFT, _WIDTH, _BAR = 300, 790, 16
 """Pixels: where bars begin, the whole chart, and the height of a bar."""
 
 
-def measure(command: str, name: str) -> str:
+def measure(command: str) -> str:
     """Return the output of a benchmark, and a line about the run. Raises CalledProcessError."""
     busy, began = _busy_share(), time.monotonic()
-    folder = ROOT / "koinode" if name in _IN_KOINODE else ROOT
     argv = [sys.executable, "-m", *shlex.split(command)]
-    output = subprocess.check_output(argv, cwd=folder, text=True).strip()
+    output = subprocess.check_output(argv, cwd=ROOT, text=True).strip()
     return (
         f"\n{output}\n\n*`python -m {command}`, {time.strftime('%Y-%m-%d')}, took"
         f" {time.monotonic() - began:.0f} s; processors {busy:.0%} busy before.*\n\n"
@@ -65,7 +63,7 @@ def median_ratios(page: str) -> dict[str, dict[str, float]]:
     for command, name, output in _TABLE.findall(page):
         index = "distant" if "--indexes distant" in command else "near"
         # These parts measure only one application, so they have no median.
-        is_shown = name == "install" and not re.search("floor|whole-python", command)
+        is_shown = name == "install" and "whole-python" not in command
         for project, tool, state, ratio in _RATIO.findall(output) if is_shown else ():
             plain_tool = "pip" if tool.startswith(("dpip install", "dpip download")) else "uv"
             label = f"{tool} ÷ {plain_tool}, {index} index"
@@ -114,7 +112,7 @@ def main() -> int:
             continue
         print(f"== {command}", file=sys.stderr)
         try:
-            output = measure(command, name)
+            output = measure(command)
         except subprocess.CalledProcessError as error:
             print(error.output, file=sys.stderr)
             failed.append(command)

@@ -12,7 +12,8 @@ TESTS = ROOT / "tests"
 # The kit, the folders that docs/development/tests.md lists, and the suites for each store.
 WITHOUT_PACKAGE = (
     "air_gap", "at_once", "attacks", "combinations", "contract", "docs", "faults",
-    "ipfs/conformance", "lib", "mutation", "parity", "release", "repository", "servers",
+    "ipfs/conformance", "lib", "logins", "mutation", "parity", "release", "repository",
+    "servers",
 )  # fmt: skip
 
 

@@ -168,12 +168,13 @@ def credentials_in(indexes: Iterable[NamedIndex]) -> dict[str, Login]:
 
 
 def note_index(index: NamedIndex, inputs: ProjectInputs, environ: Mapping[str, str]) -> NamedIndex:
-    """Return an index with its variables expanded. Add it, and its login, to `inputs`."""
+    """Return an index with its variables expanded. Add its login and written URL to `inputs`."""
     real = index.expanded(environ)
     if real.url:
         inputs.written[real.url] = index.url
     if index_root(real.url):
-        inputs.named_indexes.append(real)
+        # `environ` has only what may be sent. The tool would see all variables.
+        inputs.known_logins |= known_logins([real], os.environ)
         credentials = real.login or credentials_of(real, environ)
         if login := _login(real, credentials):
             inputs.credentials.append(login.url_of(real.url))

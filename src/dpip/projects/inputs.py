@@ -10,7 +10,7 @@ from dpip.base.secrets.url_secrets import bare_url
 from dpip.resolver.formats.requirements_txt import Inputs
 
 if TYPE_CHECKING:
-    from dpip.projects.model import NamedIndex
+    from dpip.base.http.credentials import KnownLogin
     from dpip.resolver.search.facts import PackageSource, Requirement
     from dpip.resolver.search.index_rule import IndexStrategy
     from dpip.resolver.search.request import Resolution, UserRequirement
@@ -41,8 +41,8 @@ class ProjectInputs(Inputs):
     """The names of the packages whose sources are ignored, or ":all:"."""
     credentials: list[str] = []
     """URLs of indexes with the credentials for their hosts."""
-    named_indexes: list[NamedIndex] = []
-    """The indexes of projects and of settings, each with its tool and its name."""
+    known_logins: dict[str, KnownLogin] = {}
+    """The indexes of projects and of settings that must not be asked without a login, by URL."""
     index_strategy: IndexStrategy | None = None
     """uv's `index-strategy`; None if it is not set."""
 

@@ -42,7 +42,6 @@ files into requests, may use more.
     locking                     from a solution to a lock file
     installing                  the files that pip would choose
     packing                     from a solution to a program that installs it elsewhere
-    login_guard                 whether an index that was asked without a login is believed
     errors                      what can go wrong
 
 Each name in `__all__` is imported when it is first used, because `dpip install` imports this module
@@ -54,6 +53,7 @@ __all__ = [
     "Explanation",
     "Impossible",
     "IndexConfig",
+    "LoginGuard",
     "Pin",
     "RelayKind",
     "ResolveCache",
@@ -63,7 +63,15 @@ __all__ = [
     "UserRequirement",
 ]
 
-_MODULES = ("config", "search.request", "search.result", "fetch.cache", "resolve", "search.report")
+_MODULES = (
+    "config",
+    "search.request",
+    "search.result",
+    "fetch.cache",
+    "login_guard",
+    "resolve",
+    "search.report",
+)
 
 
 def __getattr__(name: str) -> object:

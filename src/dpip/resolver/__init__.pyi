@@ -1,5 +1,6 @@
 from dpip.resolver.config import BuildOptions, IndexConfig, RelayKind
 from dpip.resolver.fetch.cache import ResolveCache
+from dpip.resolver.login_guard import LoginGuard
 from dpip.resolver.resolve import Resolver
 from dpip.resolver.search.report import Explanation
 from dpip.resolver.search.request import ResolveRequest, UserRequirement
@@ -10,6 +11,7 @@ __all__ = [
     "Explanation",
     "Impossible",
     "IndexConfig",
+    "LoginGuard",
     "Pin",
     "RelayKind",
     "ResolveCache",

@@ -304,12 +304,11 @@ def test_old_keyring_library_returns_passwords_only(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     keyring_of("def get_password(service, user): return f'pw of {user}'", monkeypatch)
-    site.on("/a", 401)
     site.on("/a", 200, b"ok")
     user = site.url.replace("http://", "http://me@")
     transport = Transport([user], attempts=1)
     assert get(transport, site.url + "/a", {}, 10) == b"ok"
-    assert site.seen[1][1]["authorization"] == basic("me", "pw of me")
+    assert site.seen[0][1]["authorization"] == basic("me", "pw of me")
     transport.close()
 
 

@@ -194,6 +194,7 @@ def test_offline_an_index_that_was_never_asked_may_have_the_project(resolve: Res
     resolve.index.add("lamp", NEW)
     resolve("lamp")
     with FixtureIndex() as company:
+        company.add("desk")
         both = f"lamp --extra-index-url {company.url}"
         assert "offline" in resolve(f"{both} --offline", code=1).err
         resolve(both)

@@ -42,8 +42,9 @@ def test_links_start_where_a_page_has_redirected_to(resolve: Resolve) -> None:
 
 
 @pytest.mark.parametrize("etag", [True, False])
-def test_a_cached_page_follows_a_new_redirect(resolve: Resolve, etag: bool) -> None:
+def test_a_cached_page_follows_a_new_redirect(resolve: Resolve, etag: bool, monkeypatch) -> None:
     with Redirects() as front, FixtureIndex(Switches(json=False, etag=etag)) as second:
+        monkeypatch.setenv("DPIP_INDEXES_WITHOUT_LOGIN", front.url)
         second.add("lamp", LAMP)
         for number, host in enumerate((resolve.index, second)):
             front.target = host.origin

@@ -40,6 +40,7 @@ def test_a_primary_source_beside_another_default_index(checkout: Checkout) -> No
 
 def test_pypi_does_not_compete_with_an_extra_index_of_the_command(checkout: Checkout) -> None:
     with FixtureIndex() as other:
+        other.add("desk")
         tables = PRIMARY.replace("OWN_INDEX", other.url) + PYPI
         checkout.write({"pyproject.toml": project("app", "inhouse", more=tables)})
         assert checkout.pins(f"pyproject.toml --extra-index-url {checkout.own.url}") == [

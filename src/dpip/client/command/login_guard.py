@@ -8,7 +8,7 @@ from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.pip.indexes import is_open_to_anybody
 from dpip.client.node.own_urls import own_urls
 from dpip.home import Home
-from dpip.resolver.login_guard import LoginGuard
+from dpip.resolver import LoginGuard
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -43,9 +43,8 @@ if TYPE_CHECKING:
     from dpip.client.proxy.own_commands import OwnRelay
     from dpip.features.resolve.inputs import CommandInputs
     from dpip.features.resolve.options import ResolveOptions
-    from dpip.resolver import Explanation
+    from dpip.resolver import Explanation, LoginGuard
     from dpip.resolver.locking import EarlierLock
-    from dpip.resolver.login_guard import LoginGuard
 
 
 def with_default_python(options: ResolveOptions) -> ResolveOptions:
@@ -149,13 +148,13 @@ def open_resolver(
 
 def _login_guard(given: CommandInputs, directory: Path) -> LoginGuard:
     node, config = given.node, given.index_config
-    indexes = [*map(NamedIndex, (*config.indexes, *config.find_links)), *given.inputs.named_indexes]
+    indexes = map(NamedIndex, (*config.indexes, *config.find_links))
     return login_guard(
         node.settings if node else load_settings(),
         cache_directory=directory,
         node_url=node.url if node else None,
         upstream_url=node.upstream_url if node else "",
-        known_logins=known_logins(indexes, os.environ),
+        known_logins=known_logins(indexes, os.environ) | given.inputs.known_logins,
     )
 
 

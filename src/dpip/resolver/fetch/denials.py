@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from dpip.resolver.login_guard import LoginGuard
 
 
-class Denials:
+class IndexDenials:
     """The answers that need a proof, among those that one `transport` gets. Thread-safe.
 
     Each `index` is the URL that was asked, and each `name` is normalized.

@@ -44,7 +44,7 @@ from dpip.resolver.config import IndexConfig, RelayKind
 from dpip.resolver.errors import LoginNeeded
 from dpip.resolver.fetch import page_parser
 from dpip.resolver.fetch.cache import CachedPage
-from dpip.resolver.fetch.denials import Denials
+from dpip.resolver.fetch.denials import IndexDenials
 from dpip.resolver.fetch.find_links import FindLinks
 from dpip.resolver.fetch.page_parser import absolute_url
 from dpip.resolver.login_guard import Denial, LoginGuard
@@ -127,7 +127,7 @@ class ProjectPages:
         """All that was returned, also from the cache."""
         self._hidden: dict[str, tuple[str, list[str]]] = {}
         guard = config.login_guard or LoginGuard((), has_no_logins=lambda _index: True)
-        self._denials = Denials(guard, transport, offline=config.offline)
+        self._denials = IndexDenials(guard, transport, offline=config.offline)
         self._pinned: dict[str, set[str]] = {}
         for name, digest in config.pinned_files:
             self._pinned.setdefault(name, set()).add(digest)

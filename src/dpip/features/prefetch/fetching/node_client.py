@@ -45,7 +45,7 @@ if TYPE_CHECKING:
     from dpip.base.http.transport import Response
     from dpip.client.proxy.own_commands import HomeNode, OwnRelay
     from dpip.ipc.answers import ReportedError
-    from dpip.resolver.login_guard import LoginGuard
+    from dpip.resolver import LoginGuard
 
 MAX_ERROR = 2**16
 """Maximum size of an error response in bytes."""

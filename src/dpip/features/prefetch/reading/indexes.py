@@ -51,10 +51,12 @@ def with_indexes(needs: Needs, project: UserProject) -> Needs:
     policies = (split_policy(url) for inputs, _ in parts for url in inputs.credentials)
     of_sources = [NamedIndex(url, authenticate=policy) for url, policy in policies]
     declared = (*of_sources, *configured, *project.indexes.declared, *more)
-    of_parts = (index for inputs, _ in parts for index in inputs.named_indexes)
+    known = known_logins((*needs.indexes.declared, *declared), os.environ)
+    for inputs, _ in parts:
+        known |= inputs.known_logins
     return replace(
         needs,
-        known_logins=known_logins((*needs.indexes.declared, *declared, *of_parts), os.environ),
+        known_logins=known,
         indexes=completed(needs.indexes),
         indexes_of_uv_pip=needs.indexes_of_uv_pip and completed(needs.indexes_of_uv_pip),
         credentials=credentials_in(declared),
