@@ -107,7 +107,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("texts", nargs="*", metavar="TEXT", help="only commands that contain one")
     texts, failed = parser.parse_args().texts, []
-    for command, name, _ in _TABLE.findall(PAGE.read_text()):
+    for command, _, _ in _TABLE.findall(PAGE.read_text()):
         if texts and not any(text in command for text in texts):
             continue
         print(f"== {command}", file=sys.stderr)
