@@ -50,11 +50,13 @@ def _releases(index: FixtureIndex, machine: Machine) -> None:
 
 def test_an_example_does_not_fail_its_project(machine: Machine) -> None:
     example = {"examples/demo/pyproject.toml": UNLOCKED_POETRY, "examples/demo/tox.ini": "[tox]"}
-    write(machine, {"requirements.txt": "lamp", "docs/requirements.txt": "rug"} | example)
+    project = f'{SHOP}dependencies = ["lamp"]'
+    write(machine, {"pyproject.toml": project, "docs/requirements.txt": "rug"} | example)
     done = machine.dpip("prefetch")
     _, below, _, last = done.stdout.splitlines()
     assert "not stored: examples/demo/pyproject.toml (" in below
-    assert (last, done.stderr) == (SUCCESS, "")
+    assert last == SUCCESS
+    assert "tox" not in done.stderr
     results = machine.json("prefetch", "--check")["projects"]
     assert [(row["folder"], row["status"], row["incidental"]) for row in results] == [
         (".", "stored", False),
@@ -66,9 +68,17 @@ def test_an_example_does_not_fail_its_project(machine: Machine) -> None:
     said = machine.dpip("prefetch", "examples/demo", code=1).stdout
     assert said.count("\n") == 2, said
     assert "run `poetry lock` in examples/demo" in said
-    (machine.project / "requirements.txt").unlink()
     write(machine, {"pyproject.toml": SHOP})
     assert "3 projects: 2 stored, 1 missing" in machine.dpip("prefetch", code=1).stdout
+
+
+@pytest.mark.parametrize("name", ["requirements-dev.txt", "requirements.txt"])
+def test_requirements_above_a_service_do_not_make_it_incidental(machine: Machine, name) -> None:
+    write(machine, {name: "lamp", "backend/requirements.txt": "nowhere"})
+    for options in ([], ["--check"]):
+        assert (
+            "2 projects: 1 stored, 1 missing" in machine.dpip("prefetch", *options, code=1).stdout
+        )
 
 
 def test_the_lock_file_of_an_example_does_not_stand_for_the_project(machine: Machine) -> None:

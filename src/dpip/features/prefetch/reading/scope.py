@@ -52,7 +52,7 @@ def _project_folders(root: Path, tasks: Sequence[InstallTask]) -> set[Path]:
         # A member of a workspace has the lock file above it.
         folders.update(root.parents)
     own = [task for task in tasks if task.project.folder.resolve() in folders]
-    if not any(_has_dependencies(task) for task in own if not task.project.requirement):
+    if not any(map(_is_real_project, own)):
         return set()
     with suppress(UsageError):  # The task of that file reports it.
         members = ProjectFolder(root, ProjectFiles()).member_folders
@@ -61,12 +61,16 @@ def _project_folders(root: Path, tasks: Sequence[InstallTask]) -> set[Path]:
     return folders.union(*(task.built_folders | task.locked_folders for task in own))
 
 
-def _has_dependencies(task: InstallTask) -> bool:
-    """Return whether a file is a lock file, or asks for more than the build of its own folder."""
-    needs = task.needs
-    return bool(
-        is_lock(task.project.path.name)
-        or needs.requirements
+def _is_real_project(task: InstallTask) -> bool:
+    """Return whether a file is a lock file, or a project that needs more than its own build.
+
+    A requirements file is neither: above several services, it often has only the linters.
+    """
+    path, needs = task.project.path, task.needs
+    if is_lock(path.name):
+        return True
+    return is_project(path) and bool(
+        needs.requirements
         or needs.has_concern(ConcernKind.HIDDEN_DEPENDENCIES)
         or task.built_folders - {task.project.folder.resolve()}
         or (needs.choice and needs.choice.leaves_out)
