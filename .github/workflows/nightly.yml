@@ -33,10 +33,11 @@ jobs:
           environment-name: tools
           create-args: --channel conda-forge nodejs
           init-shell: none
-      - name: Run all tests, each night in another order
+      - name: Run all tests, each night in another order, and with the other main Python
         run: |
           git config --global --add safe.directory "$PWD"
           make test-data
+          if [ $((GITHUB_RUN_NUMBER % 2)) = 1 ]; then export MAIN_PYTHON=oldest; fi
           PATH="$PATH:$MAMBA_ROOT_PREFIX/envs/tools/bin" SEED="$GITHUB_RUN_NUMBER" .ci/run ${{ matrix.level }}
   oracle:
     # `dpip install` accepts pips that are newer than itself, so a difference must be found early.

@@ -60,7 +60,7 @@ jobs:
 
   compare:
     runs-on: ubuntu-latest
-    timeout-minutes: 45
+    timeout-minutes: 90
     # The scripts in .ci/peers install Debian's packages, and tests make namespaces and mounts.
     container:
       image: python:3.11-bookworm

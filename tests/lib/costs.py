@@ -2,15 +2,17 @@
 
 Elapsed time depends on what else the machine does. Processor time and the number of processes
 hardly do, so use those to judge a change. A shared fixture counts for the first test that needs it.
+`--costs FILE` keeps the cost of every test.
 """
 
 from __future__ import annotations
 
+import json
 import os
 import sys
 import time
 from collections import defaultdict
-from pathlib import PurePosixPath
+from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import pytest
@@ -70,7 +72,20 @@ def _table(title: str, groups: Mapping[str, list[Cost]]) -> Iterator[str]:
         yield f"{seconds:7.1f}  {processor:9.1f}  {processes:9}  {len(costs):5}  {name}"
 
 
+def _record(costs: Mapping[str, Cost], path: Path) -> None:
+    """Add a line for each test to a file, which may have those of other runs."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with path.open("a", encoding="utf-8") as file:
+        for case, cost in sorted(costs.items()):
+            file.write(json.dumps({"test": case, **cost._asdict()}) + "\n")
+
+
 _BEFORE = pytest.StashKey[Cost]()
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Declare `--costs`."""
+    parser.addoption("--costs", type=Path, metavar="FILE", help="add each test's cost to a file")
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -91,11 +106,13 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, Any]:
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Print the tables. The cases of a parametrized test are added up."""
     tests, folders = defaultdict(list), defaultdict(list)
-    for reports in terminalreporter.stats.values():
-        for report in filter(lambda report: hasattr(report, "cost"), reports):
-            folder = PurePosixPath(report.nodeid.partition("::")[0]).parent
-            tests[report.nodeid.partition("[")[0]].append(Cost(*report.cost))
-            folders[str(folder)].append(Cost(*report.cost))
+    reports = (report for of_outcome in terminalreporter.stats.values() for report in of_outcome)
+    costs = {report.nodeid: Cost(*report.cost) for report in reports if hasattr(report, "cost")}
+    if path := terminalreporter.config.getoption("costs"):
+        _record(costs, path)
+    for case, cost in costs.items():
+        tests[case.partition("[")[0]].append(cost)
+        folders[str(PurePosixPath(case.partition("::")[0]).parent)].append(cost)
     if _total(map(_total, tests.values())).seconds < _SHORTEST_RUN:
         return
     terminalreporter.section("costs")
