@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from tests.features.mirror.syncing import sync
 from tests.lib.fixture_index import FixtureIndex
+from tests.lib.nodes import dpip, node
 from tests.lib.wheels import Archive, wheel
 
 from dpip.features.mirror import mirror
@@ -116,3 +117,16 @@ def test_latest_lists_no_release_without_its_dependencies(
     mirror.write(tmp_path, {"allow": ["desk"], "with-dependencies": True, "latest": 2})
     assert sync(tmp_path, index)[1].complete
     assert (versions(tmp_path, "desk"), versions(tmp_path, "lamp")) == (["0.8", "1.0"], ["1.0"])
+
+
+def test_latest_leaves_no_python_without_a_release(index: PartlyListed, tmp_path: Path) -> None:
+    index.add("rug", wheel("rug", "2.0", requires_python=">=3.14"))
+    options = "--allow", "rug", "--latest", "1", "--python", "3.12", "--python", "3.14"
+    with node(tmp_path, "--index-url", index.url):
+        home = {"DPIP_HOME": str(tmp_path)}
+        dpip("mirror", "init", *options, **home).check_returncode()
+        dpip("mirror", "sync", **home).check_returncode()
+        assert versions(tmp_path, "rug") == ["1.0", "2.0"]
+        dpip("block", "rug==1.0", "--why", "drill", **home).check_returncode()
+        done = dpip("mirror", "sync", **home)
+    assert "rug for some Python or platform are blocked" in done.stdout + done.stderr

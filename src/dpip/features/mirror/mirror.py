@@ -146,6 +146,8 @@ def fingerprint_of(configured: ConfiguredMirror, closure: Closure) -> str:
     # The pages that an earlier meaning of these rules has filtered must be fetched again.
     if any(map(machine_of, filters.platforms or ())) or (closure and filters.latest):
         table["meaning"] = 2
+    if filters.latest and len(filters.targets) > 1:
+        table["meaning"] = 3
     return fingerprint(table, list(configured.inputs.texts.values()), closure)
 
 

@@ -160,7 +160,7 @@ def _withheld(node: Admin, name: str, files: Files) -> Collection[str]:
 
 
 def _without_usable_release(node: Admin, selection: MirrorConfig, catalog: Catalog) -> list[str]:
-    """Return a message for each named project of which `latest` keeps only withheld releases."""
+    """Return a message for each named project of which a target has only withheld releases."""
     # With dependencies, the resolver has chosen other releases, or has reported that it cannot.
     if selection.filters.latest is None or selection.with_dependencies:
         return []
@@ -169,9 +169,14 @@ def _without_usable_release(node: Admin, selection: MirrorConfig, catalog: Catal
         for name in sorted(selection.allow):
             listed = page.files if (page := catalog.project(name)) else ()
             files = [(file.filename, file.sha256 or "", file.upload_time) for file in listed]
-            if files and len(_withheld(node, name, files)) == len(files):
+            withheld = set(_withheld(node, name, files)) if files else set()
+            if any(
+                of_target and all(file.filename in withheld for file in of_target)
+                for of_target in selection.filters.files_by_target(listed)
+            ):
+                for_whom = "" if len(withheld) == len(files) else " for some Python or platform"
                 problems.append(
-                    f"all mirrored releases of {name} are blocked or in cooldown;"
+                    f"all mirrored releases of {name}{for_whom} are blocked or in cooldown;"
                     " raise `latest`, or set `with-dependencies`"
                 )
     return problems

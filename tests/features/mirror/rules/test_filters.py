@@ -96,6 +96,23 @@ def test_latest_only_counts_releases_left_by_other_rules() -> None:
     assert kept(both, page) == ["thing-2.0-cp312-cp312-manylinux_2_17_x86_64.whl"]
 
 
+@pytest.mark.parametrize(
+    ("pythons", "platforms", "newer", "older"),
+    [
+        (["3.12", "3.14"], None, "cp314-cp314-win_amd64", "cp312-cp312-win_amd64"),
+        (None, ["linux", "windows"], "py3-none-win_amd64", "py3-none-manylinux1_x86_64"),
+        (None, ["linux"], "py3-none-musllinux_1_2_aarch64", "py3-none-manylinux1_x86_64"),
+        (["3.12", "3.14"], ["win32", "win_amd64"], "cp312-abi3-win32", "cp314-cp314-win_amd64"),
+    ],
+)
+def test_latest_counts_wheels_for_each_target(
+    pythons: list[str] | None, platforms: list[str] | None, newer: str, older: str
+) -> None:
+    needed = [f"thing-3.0-{newer}.whl", f"thing-2.0-{older}.whl"]
+    page = project(*needed, f"thing-1.0-{newer}.whl", f"thing-1.0-{older}.whl")
+    assert kept(Filters(pythons=pythons, platforms=platforms, latest=1), page) == needed
+
+
 def test_latest_keeps_prereleases_without_final_releases() -> None:
     page = project("thing-1.0a1.tar.gz", "thing-1.0a2.tar.gz")
     assert kept(Filters(latest=1), page) == ["thing-1.0a2.tar.gz"]

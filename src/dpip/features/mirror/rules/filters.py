@@ -2,8 +2,9 @@
 
 A file that is *excluded* has a reason, for `dpip mirror status`. The rules are independent of each
 other, except `latest`, which only counts what the others left: "the last two releases for Linux"
-means two releases with a file for Linux. When the configuration changes, the same rules are applied
-to the stored pages. `scope.py` decides which projects are mirrored at all.
+means two releases with a file for Linux. It counts for each *target*, a pair of a Python and a
+platform, by itself. When the configuration changes, the same rules are applied to the stored pages.
+`scope.py` decides which projects are mirrored at all.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass, field
 from functools import lru_cache
-from itertools import starmap
+from itertools import product, starmap
 from typing import TYPE_CHECKING
 
 from packaging.specifiers import SpecifierSet
@@ -19,12 +20,12 @@ from packaging.tags import Tag
 
 from dpip.base.packages.python_versions import NamedPython
 from dpip.base.packages.requires_python import RequiresPython
-from dpip.features.mirror.rules.platforms import takes_platform_tag
+from dpip.features.mirror.rules.platforms import takes_platform_tag, with_usual_machines
 from dpip.simple.filenames import release_of
 from dpip.simple.names import wheel_name
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
 
     from packaging.version import Version
 
@@ -98,10 +99,32 @@ class Filters:
             else:
                 left.append(parsed)
         if self.latest is not None:
-            newest = _newest(left, self.latest)
+            newest: set[Version] = set()
+            for of_target in self._by_target(left):
+                newest |= _newest(of_target, self.latest)
             older = (parsed.file.filename for parsed in left if parsed.version not in newest)
             excluded |= dict.fromkeys(older, f"not among the newest {self.latest}")
         return excluded
+
+    @property
+    def targets(self) -> list[tuple[str | None, str | None]]:
+        """Each Python with each platform. None stands for any, if the rules name none."""
+        platforms = with_usual_machines(self.platforms or ())
+        return list(product(self.pythons or [None], platforms or [None]))
+
+    def files_by_target(self, files: Iterable[File]) -> Iterator[list[File]]:
+        """Yield for each target the files that it can install."""
+        for of_target in self._by_target([_parse(file) for file in files]):
+            yield [parsed.file for parsed in of_target]
+
+    def _by_target(self, files: Sequence[_ParsedFile]) -> Iterator[list[_ParsedFile]]:
+        for python, platform in self.targets:
+            yield [
+                parsed
+                for parsed in files
+                if (python is None or _is_for_python(parsed, python))
+                and (platform is None or _is_for_platform(parsed, [platform]))
+            ]
 
     def _reason(self, project: str, parsed: _ParsedFile) -> str | None:
         """Return why a file is excluded, whatever the other files are; None if it is not."""

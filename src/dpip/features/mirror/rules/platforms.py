@@ -9,9 +9,13 @@ from __future__ import annotations
 import re
 from fnmatch import fnmatchcase
 from functools import lru_cache
+from typing import TYPE_CHECKING
 
 from dpip.installer.compatibility import PlatformTag
 from dpip.resolver.markers.machine_names import tag_of_machine
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
 
 PLATFORM_FAMILIES = {"linux": "*linux*", "macos": "macosx*", "windows": "win*"}
 """Names that stand for all the platform tags of a system."""
@@ -34,6 +38,11 @@ def machine_of(name: str) -> PlatformTag | None:
         return None
     machine = PlatformTag.parse(tag_of_machine(name))
     return machine if _NAMED_VERSION.search(name) else machine._replace(version=_NEWEST_VERSION)
+
+
+def with_usual_machines(names: Sequence[str]) -> list[str]:
+    """Return some entries, and for each system among them the machine that it usually means."""
+    return [*names, *(tag_of_machine(name) for name in names if name in PLATFORM_FAMILIES)]
 
 
 @lru_cache(maxsize=4096)
