@@ -55,6 +55,20 @@ def test_a_broken_feed_lifts_no_block(tmp_path: Path, form: str) -> None:
         assert loaded(tmp_path) == ["MAL-2026-1"]
 
 
+@pytest.mark.parametrize(
+    ("ecosystem", "is_blocked", "invalid"),
+    [("pypi", True, 0), ("PYPI", True, 0), ("pip", True, 0), ("npm", False, 0), ("", False, 1)],
+)
+def test_a_handwritten_ecosystem_blocks_or_is_counted(
+    tmp_path: Path, ecosystem: str, is_blocked: bool, invalid: int
+) -> None:
+    affected = {"package": {"ecosystem": ecosystem, "name": "demo"}, "versions": ["1.0"]}
+    (tmp_path / "feed").write_text(json.dumps([*RECORDS, {"id": "MAL-1", "affected": [affected]}]))
+    assert feeds.update(tmp_path, "feed", Transport()).invalid == invalid
+    advisories = Advisories(tmp_path, ["feed"]).malicious()["demo"]
+    assert any(advisory.affects("demo", "1.0") for advisory in advisories) == is_blocked
+
+
 def test_an_invalid_record_lifts_no_block(tmp_path: Path) -> None:
     one = json.dumps(record("MAL-2026-4", "demo", "4")).encode()
     (tmp_path / "feed").write_bytes(zip_bytes(MEMBERS | {"one.json": one, "broken.json": b"{"}))

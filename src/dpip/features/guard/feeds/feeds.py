@@ -255,7 +255,7 @@ def _load(bodies: Iterable[bytes], validator: str) -> FeedCopy:
         names = advisory.projects
         # The rules of a team have a record once for each of its projects.
         size = len(names) * len(msgspec.json.encode(advisory))
-        if size > MAX_KEPT:
+        if size > MAX_KEPT or (advisory.lacks_ecosystem and not names):
             loaded.invalid += 1
         elif names:
             loaded.records += 1

@@ -7,7 +7,8 @@ from packaging.version import InvalidVersion, Version
 
 from dpip.simple.names import normalize
 
-ECOSYSTEM = "PyPI"
+_ECOSYSTEMS = frozenset({"pypi", "pip", "python"})
+"""OSV writes "PyPI". A handwritten record may have small letters, or the word of another tool."""
 _FIRST = Version("0.dev0")
 """What `"introduced": "0"` stands for: it sorts before all other versions."""
 _EVENTS = ("fixed", "introduced", "last_affected")
@@ -19,6 +20,11 @@ class OsvPackage(msgspec.Struct, frozen=True, gc=False):
 
     name: str = ""
     ecosystem: str = ""
+
+    @property
+    def is_for_python(self) -> bool:
+        """Whether it is a Python package."""
+        return self.ecosystem.strip().lower() in _ECOSYSTEMS
 
 
 class OsvRange(msgspec.Struct, gc=False):
@@ -83,20 +89,30 @@ class Advisory(msgspec.Struct, gc=False):
         return self.id.startswith("MAL-") or any(a.startswith("MAL-") for a in self.aliases or ())
 
     @property
+    def lacks_ecosystem(self) -> bool:
+        """Whether the record names malware, but not for which language."""
+        packages = (affected.package for affected in self.affected or ())
+        return self.is_malicious and any(
+            package.name and not package.ecosystem for package in packages
+        )
+
+    @property
     def projects(self) -> set[str]:
         """The normalized names of the affected Python packages."""
         return {
-            normalize(each.package.name)
-            for each in self.affected or ()
-            if each.package.ecosystem == ECOSYSTEM
+            normalize(affected.package.name)
+            for affected in self.affected or ()
+            if affected.package.is_for_python
         }
 
     def affects(self, name: str, version: str) -> bool:
         """Return whether a release is affected. Malware without versions means all of them."""
         return any(
-            each.includes(version) if each.versions or each.ranges else self.is_malicious
-            for each in self.affected or ()
-            if each.package.ecosystem == ECOSYSTEM and normalize(each.package.name) == name
+            affected.includes(version)
+            if affected.versions or affected.ranges
+            else self.is_malicious
+            for affected in self.affected or ()
+            if affected.package.is_for_python and normalize(affected.package.name) == name
         )
 
 
