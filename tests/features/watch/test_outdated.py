@@ -9,7 +9,6 @@ from tests.lib.nodes import dpip
 from tests.lib.wheels import wheel
 
 from dpip.base.pip.indexes import public_index_url
-from dpip.projects.upgrades import advice_to_upgrade
 
 pytestmark = pytest.mark.process
 LAMP = wheel("lamp", "1.0")
@@ -133,20 +132,6 @@ def test_a_line_that_cannot_be_read_is_no_good_news():
     assert "missing.txt" in done.stderr
 
 
-@pytest.mark.parametrize(
-    ("requirement", "lock", "command"),
-    [
-        ("lamp>=1.0", "uv.lock", "uv add 'lamp!=1.0'"),
-        ("Lamp (>=1.0,<2.0)", "poetry.lock", "poetry add 'lamp!=1.0'"),
-        ("lamp>=0.9", "uv.lock", "uv sync --upgrade-package lamp"),
-        ("lamp>=1.0; os_name == 'nt'", "uv.lock", "uv sync --upgrade-package lamp"),
-    ],
-)
-def test_the_advice_loosens_a_bound_that_allows_nothing_older(requirement, lock, command):
-    write({"pyproject.toml": f'{PROJECT}dependencies = ["{requirement}"]\n', lock: ""})
-    assert advice_to_upgrade(Path(lock), "lamp", "1.0") == f"run `dpip run -- {command}`"
-
-
 def test_the_pinned_requirements_files_beside_the_usual_one_are_checked_too():
     files = {"requirements.txt": "lamp==1.0", "requirements-dev.txt": "lamp==1.0"}
     write(files | {"requirements-docs.txt": "desk"})
@@ -167,3 +152,123 @@ def test_one_line_names_all_that_is_not_pinned():
     done = dpip("outdated", "-r", "pyproject.toml")
     assert done.returncode == 0
     assert done.stderr == "note: not checked in pyproject.toml: desk, rug (not pinned)\n"
+
+
+@pytest.mark.parametrize("usual", ["requirements.txt", "uv.lock", None])
+@pytest.mark.parametrize(
+    "name",
+    ["dev-requirements.txt", "requirements.dev.txt", "requirements/dev.txt", "requirements.py.in"],
+)
+def test_it_has_the_file_patterns_of_prefetch(usual, name):
+    write({name: "desk==1.0", "examples/requirements.txt": "invalid =="})
+    if usual:
+        write({usual: LOCKS.get(usual, "lamp==1.0")})
+    block("desk==1.0")
+    done = dpip("outdated")
+    assert (done.returncode, done.stderr) == (1, "")
+    assert "desk 1.0 is blocked" in done.stdout
+
+
+def test_the_members_of_a_workspace_and_included_pins_count():
+    root = f"{PROJECT}[tool.uv.workspace]\nmembers = ['till']\n"
+    write({"pyproject.toml": root, "uv.lock": LOCKS["uv.lock"], "till/pins": "desk==1.0"})
+    write({"till/pyproject.toml": PROJECT.replace("shop", "till")})
+    write({"till/requirements-dev.txt": "-r pins"})
+    last = f"Checked 2 packages in uv.lock, {Path('till/requirements-dev.txt')}\n"
+    assert dpip("outdated").stdout == last
+
+
+def test_a_found_file_that_cannot_be_read_is_named_and_hides_no_other():
+    write({"requirements.txt": "lamp==1.0"})
+    Path("requirements-dev.txt").write_bytes(b"# f\x81r Tests\ndesk==1.0\n")
+    done = dpip("outdated")
+    assert (done.returncode, done.stdout) == (9, "Checked 1 package in requirements.txt\n")
+    assert "cannot read requirements-dev.txt" in done.stderr
+
+
+@pytest.mark.parametrize("name", ["requirements.txt", "pdm.lock"])
+def test_only_a_named_file_gets_the_value_of_a_variable(index, name):
+    with type(index)() as other:
+        other.add("lamp", LAMP)
+        url = other.url.replace("://", "://x:${CLOUD_SECRET}@")
+        if name == "pdm.lock":
+            source = f"[[tool.pdm.source]]\nname = 'other'\nurl = '{url}'\n"
+            lock = f"[metadata]\nlock_version = '4.5.0'\n{PACKAGE}"
+            write({"pyproject.toml": PROJECT + source, name: lock})
+        else:
+            write({name: f"--extra-index-url {url}\nlamp==1.0"})
+        index.projects.clear()
+        done = dpip("outdated", CLOUD_SECRET="s3cret")
+        assert (done.returncode, "has the variable CLOUD_SECRET" in done.stdout) == (9, True)
+        done = dpip("outdated", "-r", name)
+        assert (done.returncode, "needs the variable CLOUD_SECRET" in done.stdout) == (9, True)
+        assert other.requests + index.requests == []
+        assert dpip("outdated", "-r", name, CLOUD_SECRET="s3cret").returncode == 0
+        assert any("authorization" in seen.headers for seen in other.requests)
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        {"requirements.txt": "desk==1.0  # via lamp\nlamp==1.0  # via -r requirements.in\n"},
+        {"requirements.txt": "desk==1.0\n # via\n #  -c pins\n #  lamp\nlamp==1.0\n # via me"},
+        {"requirements.txt": "-c pins\nlamp==1.0", "pins": "desk==1.0"},
+        {
+            "pyproject.toml": f"{PROJECT}[dependency-groups]\ndev = ['Lamp']\n",
+            "poetry.lock": LOCKS["poetry.lock"] + PACKAGE.replace("lamp", "desk"),
+        },
+    ],
+)
+def test_direct_dependencies_come_first_and_the_other_news_take_one_line(index, files):
+    write(files)
+    index.add("lamp", wheel("lamp", "2.0"))
+    index.add("desk", wheel("desk", "2.0"))
+    lamp, desk = (f"{name} 2.0 is released (locked: 1.0)" for name in ("lamp", "desk"))
+    others = "Indirect dependencies with newer releases: desk (-v lists them)"
+    assert dpip("outdated").stdout.splitlines()[:-1] == [lamp, others]
+    assert dpip("outdated", "-v").stdout.splitlines()[:-1] == [lamp, desk]
+    objects = map(json.loads, dpip("outdated", "--json").stdout.splitlines())
+    assert [(row["name"], row["indirect"]) for row in objects] == [("lamp", False), ("desk", True)]
+    block("desk==1.0")
+    assert dpip("outdated").stdout.startswith("desk 1.0 is blocked")
+
+
+@pytest.mark.parametrize(
+    ("settings", "is_news"),
+    [
+        ("exclude-newer = '2026-03-01T00:00:00Z'", False),
+        ("exclude-newer = '2026-07-01T00:00:00Z'", True),
+        ("exclude-newer-package = { lamp = '2026-03-01T00:00:00Z' }", False),
+    ],
+)
+def test_a_release_after_exclude_newer_is_no_news(index, settings, is_news):
+    index.add("lamp", replace(wheel("lamp", "2.0"), upload_time="2026-06-01T00:00:00Z"))
+    write({"pyproject.toml": f"{PROJECT}[tool.uv]\n{settings}\n", "uv.lock": LOCKS["uv.lock"]})
+    assert ("lamp 2.0 is released" in dpip("outdated").stdout) == is_news
+
+
+@pytest.mark.parametrize(
+    "files",
+    [{".python-version": "3.11"}, {"env/pyvenv.cfg": "home = /usr/bin\nversion = 3.11.4\n"}],
+)
+def test_a_release_for_a_newer_python_than_the_one_in_use_is_no_news(index, files):
+    index.add("lamp", wheel("lamp", "1.1", requires_python=">=3.11.2"))
+    index.add("lamp", wheel("lamp", "2.0", requires_python=">=3.14"))
+    write({"requirements.txt": "lamp==1.0", **files})
+    done = dpip("outdated", VIRTUAL_ENV=str(Path("env").absolute()))
+    assert done.stdout.startswith("lamp 1.1 is released")
+
+
+@pytest.mark.parametrize("options", [(), ("-r", "environment.yml")])
+def test_the_pip_section_of_conda_is_checked(options):
+    write({"environment.yml": "name: shop\ndependencies:\n- pip\n- pip:\n  - lamp==1.0\n"})
+    block()
+    assert dpip("outdated", *options).stdout.startswith("lamp 1.0 is blocked")
+
+
+@pytest.mark.parametrize("name", ["pdm.dev.lock", "conda-lock.yml", "packages.json"])
+def test_another_kind_of_file_is_refused_in_plain_words(name):
+    write({name: LOCKS["poetry.lock"]})
+    done = dpip("outdated", "-r", name)
+    assert done.returncode == 2
+    assert f"{name} is neither a valid requirements file nor a lock file" in done.stderr

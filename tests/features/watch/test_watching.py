@@ -11,6 +11,7 @@ from tests.features.private.old_index import import_archives
 from tests.lib.clock import WallClock
 from tests.lib.fixture_index import FixtureIndex, IndexHandler
 from tests.lib.nodes import dpip, node, node_process
+from tests.lib.scripted_index import Reply, ScriptedIndex
 from tests.lib.uploading import token, upload
 from tests.lib.wheels import wheel
 
@@ -80,10 +81,10 @@ def company():
 
 
 def with_each_change(index):
-    """Fill an index, and return the locked files. One of them is still to be blocked."""
-    names = "blocked", "deleted", "gone", "newer", "quarantined", "same", "yanked"
+    """Fill an index, and return the locked files. Some are still to be blocked or deleted."""
+    names = "blocked", "deleted", "gone", "never", "newer", "quarantined", "same", "yanked"
     locked = {each: wheel(each, "1.0") for each in names}
-    for each in ("blocked", "newer", "quarantined", "same"):
+    for each in ("blocked", "deleted", "gone", "newer", "quarantined", "same"):
         index.add(each, locked[each])
     index.add("deleted", wheel("deleted", "0.9"))
     index.add("yanked", replace(locked["yanked"], yanked="broken"))
@@ -94,10 +95,17 @@ def with_each_change(index):
     return locked.values()
 
 
+def delete_after_a_look(index, home: Path, file: str) -> None:
+    """Let a node see the releases of `with_each_change`, then delete one and a whole project."""
+    report(home, file)
+    del index.projects["deleted"][0], index.projects["gone"]
+
+
 EACH_CHANGE = [
     ("blocked", "blocked 1.0"),
     ("deleted", "deleted 1.0"),
     ("deleted", "gone 1.0"),
+    ("missing", "never 1.0"),
     ("quarantined", "quarantined 1.0"),
     ("yanked", "yanked 1.0"),
     ("released", "newer 1.1"),
@@ -109,9 +117,10 @@ def test_each_kind_of_change(index, tmp_path, name):
     file, home = lock(tmp_path / "room", name, *with_each_change(index)), tmp_path / "home"
     with node(home, "--index-url", index.url):
         dpip("block", "blocked==1.0", "--why", "steals", DPIP_HOME=str(home)).check_returncode()
+        delete_after_a_look(index, home, file)
         assert report(home, file) == (1, EACH_CHANGE)
         text = dpip("outdated", "-r", file, DPIP_HOME=str(home)).stdout
-    assert text.endswith(f"\n\nnewer 1.1 is released (locked: 1.0)\nChecked 7 packages in {file}\n")
+    assert text.endswith(f"\n\nnewer 1.1 is released (locked: 1.0)\nChecked 8 packages in {file}\n")
     assert "yanked 1.0 is yanked: broken; " in text
     assert "quarantined 1.0 is in quarantine: malware; use another package\n" in text
 
@@ -120,6 +129,9 @@ def test_each_kind_of_change(index, tmp_path, name):
 def test_each_kind_of_change_in_a_team(team, tmp_path, name):
     file = lock(tmp_path / "room", name, *with_each_change(team.index))
     team.run("server", "block", "blocked==1.0", "--why", "steals")
+    delete_after_a_look(team.index, team.nodes["alice"].home, file)
+    # A member gets the server's pages, which stay fresh for `page_max_age`.
+    report(team.nodes["server"].home, file)
     assert report(team.nodes["alice"].home, file) == (1, EACH_CHANGE)
 
 
@@ -130,6 +142,7 @@ def test_each_kind_of_change_of_a_private_package(team, tmp_path, name):
     import_archives(team.nodes["server"].home, *locked, wheel("acme-newer", "1.1"))
     private = f"{team.nodes['server'].url}/private/"
     file = lock(tmp_path / "room", name, *locked, index=private)
+    assert report(team.nodes["alice"].home, file)[0] == 0
     team.run("server", "block", "acme-blocked==1.0", "--why", "leaks")
     team.run("server", "private", "delete", "acme-deleted==1.0")
     team.run("server", "private", "yank", "acme-yanked==1.0")
@@ -162,6 +175,7 @@ def test_each_kind_of_change_on_the_index_of_the_project(index, company, tmp_pat
     index.add("same", wheel("same", "99.0"))
     with node(home := tmp_path / "home", "--index-url", index.url):
         dpip("block", "blocked==1.0", "--why", "steals", DPIP_HOME=str(home)).check_returncode()
+        delete_after_a_look(company, home, file)
         assert report(home, file) == (1, EACH_CHANGE)
     assert not index.requests
 
@@ -390,7 +404,7 @@ def test_a_page_to_sign_in_is_no_deletion(index, tmp_path, is_upstream):
         url = "" if is_upstream else odd.url
         file = lock(tmp_path / "room", "uv.lock", LAMP, wheel("desk", "1.0"), index=url)
         with node(home := tmp_path / "home", "--index-url", (odd if is_upstream else index).url):
-            assert report(home, file) == (1, [("deleted", "desk 1.0"), ("unchecked", "lamp 1.0")])
+            assert report(home, file) == (1, [("missing", "desk 1.0"), ("unchecked", "lamp 1.0")])
 
 
 def test_an_error_about_some_projects_hides_nothing_about_the_others(running_node, tmp_path):
@@ -442,3 +456,41 @@ def test_following_lets_others_stop_and_replace_the_node(index, tmp_path, monkey
     assert (users, nodes) == ([], [None])
     assert done.stderr.count("the node has stopped") == 1
     assert done.stdout.startswith("lamp 1.0 is blocked")
+
+
+@pytest.mark.parametrize("is_upstream", [True, False], ids=["upstream", "own-index"])
+def test_what_was_never_listed_is_not_called_deleted(
+    running_node, index, company, tmp_path, is_upstream
+):
+    source = index if is_upstream else company
+    source.add("lamp", LAMP, wheel("lamp", "2.0"))
+    source.add("desk", wheel("desk", "1.0"))
+    lines = [] if is_upstream else [f"-i {company.url}"]
+    lines += ["lamp==1.5", "lmap==1.0", f"desk==1.0 --hash=sha256:{LAMP.sha256}"]
+    (file := tmp_path / "requirements.txt").write_text("\n".join(lines))
+    done = dpip("outdated", "-r", str(file))
+    assert done.returncode == 1
+    assert [line.partition(";")[0] for line in done.stdout.splitlines()[:-1]] == [
+        "desk 1.0 is not on the index: its files of that version have other hashes",
+        "lamp 1.5 is not on the index",
+        "lmap 1.0 is not on the index: it shows no project of that name",
+    ]
+
+
+@pytest.mark.parametrize("place", ["extra", "extra-with-stranger", "only", "upstream"])
+def test_the_404_to_an_expired_login_leaves_a_release_unchecked(index, tmp_path, place):
+    if place == "extra-with-stranger":
+        index.add("acme-tool", wheel("acme-tool", "9.0"))
+    (netrc := tmp_path / "netrc").write_text("machine 127.0.0.1 login ann password old\n")
+    with ScriptedIndex() as company:
+        company.add("acme-tool", wheel("acme-tool", "1.0"))
+        company.require("ann", "new", otherwise=Reply(404))
+        option = {"only": f"-i {company.url}", "upstream": ""}
+        line = option.get(place, f"--extra-index-url {company.url}")
+        (file := tmp_path / "requirements.txt").write_text(f"{line}\nacme-tool==1.0\n")
+        upstream = company.url_with("ann", "old") if place == "upstream" else index.url
+        with node(home := tmp_path / "home", "--index-url", upstream):
+            done = dpip("outdated", "-r", str(file), DPIP_HOME=str(home), NETRC=str(netrc))
+    line, _ = done.stdout.splitlines()
+    assert (done.returncode, "login" in line) == (9, True)
+    assert line.startswith(f"acme-tool 1.0 could not be checked: {company.url} ")

@@ -273,19 +273,19 @@ class ProjectRules:
 
     def block(self, version: str = "", filename: str = "", sha256: str = "") -> Notice | None:
         """Return why a file or a release is blocked; without arguments, the whole project."""
-        reason = self._reason(version, filename, sha256)
+        reason = self.why_blocked(version, filename, sha256)
         if reason is None:
             return None
         # The name is empty if only the hash of a file is known.
         subject = str(Subject(self.name, version)) or sha256
         message = f"{subject} is blocked {short_line(reason)}"
         remedy = ANOTHER_VERSION
-        if not version or self._reason("", "", ""):
+        if not version or self.why_blocked("", "", ""):
             remedy = "use another package"
         hint = f"{remedy}; see `dpip rules explain {shlex.quote(subject)}`"
         return Notice(NoticeKind.BLOCKED, self.name, version, filename, message, hint)
 
-    def _reason(self, version: str, filename: str, sha256: str) -> str | None:
+    def why_blocked(self, version: str, filename: str, sha256: str) -> str | None:
         """Return the first reason for a block: a rule entry, a malware record, or a quarantine."""
         for entry in (self.hashes.get(sha256), *self.rule_entries):
             if entry and entry.action is Action.BLOCK and entry.subject.covers(version):

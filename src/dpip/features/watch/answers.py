@@ -6,14 +6,28 @@ from typing import Literal, NamedTuple, TypedDict
 
 from dpip.ipc.admin import AdminCommand, AdminQuery, RepeatableCommand
 
-Kind = Literal["released", "yanked", "deleted", "quarantined", "blocked", "unchecked"]
-GONE_BAD = frozenset({"yanked", "deleted", "quarantined", "blocked"})
+Kind = Literal[
+    "released", "yanked", "deleted", "missing", "quarantined", "blocked", "foreign", "unchecked"
+]
+"""An index lacks a release that is "deleted" or "missing"; only the first was seen listed there."""
+GONE_BAD = frozenset({"yanked", "deleted", "missing", "quarantined", "blocked", "foreign"})
 NO_ANSWER = "its index does not answer"
 
 
 def page_url(index: str, name: str) -> str:
     """Return the URL of a project's page on the index with a key in the catalog."""
     return f"{index.partition('#')[0]}{name}/"
+
+
+class OtherIndex(NamedTuple):
+    """An index that a project names, and that is not the node's own."""
+
+    key: str
+    """Its key in the catalog."""
+    has_login: bool = False
+    """Whether the command sends it a login."""
+    why_not_asked: str | None = None
+    """With such a reason, the index gets no request, and what it may have is "unchecked"."""
 
 
 class LockedRelease(NamedTuple):
@@ -23,15 +37,17 @@ class LockedRelease(NamedTuple):
     version: str
     hashes: tuple[str, ...] = ()
     """The SHA-256 of its locked files; empty for all files."""
-    python: str = ""
-    """The oldest version that the project supports; empty if it does not say."""
-    indexes: tuple[str, ...] = ()
-    """Other indexes than the node's from which it may come, by their keys in the catalog."""
+    python: str | None = None
+    """The oldest version of Python that a newer release must support."""
+    uploaded_before: float | None = None
+    """The time from which on the project ignores uploads, as with `exclude-newer`."""
+    indexes: tuple[OtherIndex, ...] = ()
+    """Other indexes than the node's from which the release may come, in order."""
     is_on_default_index: bool = True
     """Whether the node's own index comes after those."""
     searches_all: bool = False
     """Whether the next index counts if one has the project, but not this release."""
-    unknown_place: str = ""
+    unknown_place: str | None = None
     """A further place from which it may come, and which is no index that can be asked."""
     is_local: bool = False
     """Whether it comes from a path or a URL and not from an index, so that only rules apply."""
@@ -50,9 +66,14 @@ class LockFinding(TypedDict):
 
 
 class PinFinding(LockFinding):
-    """A finding with the file that pins the release, as the command prints it."""
+    """A finding with the place of the release, as the command prints it."""
 
     file: str
+    """The file that pins the release, or the environment in which it is `installed`."""
+    installed: bool
+    """Whether it was found in an environment. Then `locked` is empty."""
+    indirect: bool
+    """Whether it is known that the project needs the package only through another."""
 
 
 class LockCheck(TypedDict):

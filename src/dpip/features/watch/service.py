@@ -2,7 +2,8 @@
 
 A single check has the index confirm each page. With `--follow`, a page is requested only when it is
 stale, so any number of watchers cost an index no more than one installer does. An outage leaves a
-release unchecked, and is never taken for a deletion.
+release unchecked, and is never taken for a deletion. Nor is the lack of a release that the node has
+never seen listed: that one is "missing".
 """
 
 from __future__ import annotations
@@ -26,26 +27,35 @@ from dpip.features.watch.answers import (
     NO_ANSWER,
     RULES_VERSION,
     LockedRelease,
+    OtherIndex,
     page_url,
 )
-from dpip.features.watch.findings import files_of, finding, newer_release, project_finding, yank_of
+from dpip.features.watch.findings import (
+    absence_of,
+    files_of,
+    finding,
+    is_of_release,
+    newer_release,
+    project_finding,
+    yank_of,
+)
 from dpip.node.for_commands.page_explanation import explain_page, outcomes
 from dpip.node.index.extended_pages import ExtendedPages
 from dpip.node.interfaces.service import Service
-from dpip.simple.answers import IndexAnswer, IndexResponse, Stored, judge
-from dpip.simple.model import File
+from dpip.simple.answers import LOGIN_HINT, IndexAnswer, IndexResponse, Stored, judge
 from dpip.simple.page import Freshness, PageRequest
 from dpip.simple.repository import ProjectExcluded, ProjectNotFound
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.file_records import OWN_INDEX, UNVERIFIED
 
 if TYPE_CHECKING:
-    from collections.abc import Hashable
+    from collections.abc import Hashable, Sequence
 
     from dpip.features.guard.policy.catalogs import GuardsByIndex
     from dpip.features.guard.policy.policy import Guard
     from dpip.features.watch.answers import LockCheck, LockFinding
     from dpip.node.core import NodeCore
+    from dpip.simple.model import File
     from dpip.simple.page import Page
     from dpip.store.catalog.records import PageRecord
 
@@ -69,6 +79,28 @@ class _Round:
 
 class _Unchecked(Exception):
     """It is not known what has happened to a release. The message says why."""
+
+
+@dataclass(slots=True)
+class _Search:
+    """The search for one release on its indexes, and what those that lack it have said."""
+
+    locked: LockedRelease
+    indexes: list[OtherIndex]
+    """The other indexes of the release, and then the targets of their redirects."""
+    asks_own_index: bool
+    on_first_page: list[LockFinding] | None = None
+    """The findings on the first index that has the project without the release."""
+    doubt: str | None = None
+    """Why an index that has denied the name may have the release nevertheless."""
+
+    def result(self, last: list[LockFinding]) -> list[LockFinding]:
+        """Return the findings, given those on the last index that was asked. Raises _Unchecked."""
+        if not any(found["kind"] == "missing" for found in last):
+            return last
+        if self.doubt:
+            raise _Unchecked(self.doubt)
+        return self.on_first_page or last
 
 
 class WatchService(Service):
@@ -95,7 +127,8 @@ class WatchService(Service):
         await self._core.rule_checks.require()
         await self._guards.main.policy.wait_for_feeds()
         this = _Round(requested, since, confirms)
-        checks = (self._check(x, this) for x in msgspec.convert(releases, list[LockedRelease]))
+        all_locked = msgspec.convert(releases, list[LockedRelease])
+        checks = (self._check(locked, this) for locked in all_locked)
         return {"findings": await asyncio.gather(*checks), "due": this.due}
 
     async def _check(self, locked: LockedRelease, this: _Round) -> list[LockFinding]:
@@ -111,61 +144,85 @@ class WatchService(Service):
             except DpipError as error:
                 findings = [finding("unchecked", locked, error.message)]
             # After the page, which may have brought a quarantine. It explains why a file is gone.
-            for guard in map(self._guards.of, (*locked.indexes, OWN_INDEX)):
+            keys = [*(index.key for index in locked.indexes), OWN_INDEX]
+            for guard in map(self._guards.of, keys):
                 if guard.rules(locked.name) and (
                     blocked := await asyncio.to_thread(_by_rules, guard, locked)
                 ):
-                    return [blocked, *(each for each in findings if each["kind"] == "released")]
+                    return [blocked, *(found for found in findings if found["kind"] == "released")]
             return findings
 
     async def _by_indexes(self, locked: LockedRelease, this: _Round) -> list[LockFinding]:
         """Ask one index after the other, so that none hears of a release that an earlier has."""
-        index, name = self._core.index, locked.name
-        routes = index.routes()
+        own_index, name = self._core.index, locked.name
+        routes = own_index.routes()
         is_routed = routes.source_of(name) != DEFAULT_SOURCE or any(
             fnmatchcase(name, pattern) for pattern in routes.patterns()
         )
+        search = _Search(locked, list(locked.indexes), locked.is_on_default_index)
         if is_routed or routes.extends(name):
-            return await self._by_own_index(locked, this)
-        is_on_default, found = locked.is_on_default_index, None
-        others = list(locked.indexes)
-        for key in others:
-            await index.upstream.prepare()
-            root = key.removesuffix(UNVERIFIED)
-            if root == index.upstream.root or not await index.may_ask(name, root):
-                is_on_default = True
+            return await self._by_own_index(search, this)
+        for index in search.indexes:
+            await own_index.upstream.prepare()
+            root = index.key.removesuffix(UNVERIFIED)
+            if root == own_index.upstream.root or not await own_index.may_ask(name, root):
+                search.asks_own_index = True
                 continue
-            record = await self._answer_of(key, name, this)
-            if record.absent and record.http_status in REDIRECTS:
-                # As pypiserver does for the names that it lacks.
-                target = index_root(record.location.rstrip("/").removesuffix(name))
-                if target is None or len(others) > 2 * len(locked.indexes):
-                    raise _Unchecked(f"{root} redirects to no other index")
-                if self._core.defaults.is_public_index(target):
-                    is_on_default = True
-                else:
-                    others.append(target)
-            elif not record.absent:
-                findings = await self._on_page(locked, await self._stored_page(key, name))
-                is_deleted = any(each["kind"] == "deleted" for each in findings)
-                if not (is_deleted and locked.searches_all):
-                    return findings
-                found = found or findings
-            if await asyncio.to_thread(self._has_listed, key, locked):
-                return found or [finding("deleted", locked)]
+            record = await self._answer_of(index, name, this)
+            if record.absent:
+                self._judge_denial(search, root, has_login=index.has_login)
+                if record.http_status in REDIRECTS:
+                    self._follow_redirect(search, root, record.location)
+                findings = [await self._absence(locked, index.key, None)]
+            else:
+                findings = await self._on_page(locked, await self._stored_page(index.key, name))
+                if not (_is_absence(findings) and locked.searches_all):
+                    return search.result(findings)
+                search.on_first_page = search.on_first_page or findings
+            if await asyncio.to_thread(self._has_listed, index.key, locked):
+                return search.result(findings)
         if locked.unknown_place:
             # It may be a private name, of which upstream must not hear.
             raise _Unchecked(
                 f"it may come from {locked.unknown_place};"
                 " name its source with `dpip rules route set`"
             )
-        if is_on_default:
-            return await self._by_own_index(locked, this)
-        return found or [finding("deleted", locked)]
+        if search.asks_own_index:
+            return await self._by_own_index(search, this)
+        return search.result([absence_of(locked, None, ())])
+
+    def _judge_denial(self, search: _Search, root: str, *, has_login: bool) -> None:
+        """Judge the answer of an index that has denied the name, or has redirected it.
+
+        Each such answer comes here before the next index is asked. To end the search, raise
+        _Unchecked.
+        """
+        if has_login and not self._core.defaults.is_public_index(root):
+            # Nothing tells this answer from that to an expired login.
+            search.doubt = search.doubt or f"{root} does not show the project; {LOGIN_HINT}"
+
+    def _follow_redirect(self, search: _Search, root: str, location: str) -> None:
+        """Add the index to which another sends the names that it lacks, as pypiserver does."""
+        target = index_root(location.rstrip("/").removesuffix(search.locked.name))
+        if target is None or len(search.indexes) > 2 * len(search.locked.indexes):
+            raise _Unchecked(f"{root} redirects to no other index")
+        if self._core.defaults.is_public_index(target):
+            search.asks_own_index = True
+        else:
+            search.indexes.append(OtherIndex(target))
 
     def _has_listed(self, key: str, locked: LockedRelease) -> bool:
-        gone = self._core.stored.catalog.for_index(key).tombstones(locked.name)
-        return bool(files_of(locked, (File(x.filename, "") for x in gone if x.was_listed)))
+        """Return whether an index has had the locked version, with whichever hashes. Blocks."""
+        tombstones = self._core.stored.catalog.for_index(key).tombstones(locked.name)
+        return any(gone.was_listed and is_of_release(locked, gone.filename) for gone in tombstones)
+
+    async def _absence(
+        self, locked: LockedRelease, key: str, listed: Sequence[File] | None
+    ) -> LockFinding:
+        """Return `absence_of` a release on the index with a key, by all that the node has seen."""
+        await self._core.pages.writes.finish(locked.name)
+        catalog = self._core.stored.catalog.for_index(key)
+        return absence_of(locked, listed, await asyncio.to_thread(catalog.tombstones, locked.name))
 
     def _is_fresh(self, key: str, record: PageRecord, this: _Round) -> bool:
         """Return whether a page is within `page_max_age`, or the longer time of its index."""
@@ -180,9 +237,11 @@ class WatchService(Service):
         head = content.head if content else None
         return head is not None and age < min(head.max_age, MAX_LIFETIME)
 
-    async def _answer_of(self, key: str, name: str, this: _Round) -> PageRecord:
+    async def _answer_of(self, index: OtherIndex, name: str, this: _Round) -> PageRecord:
         """Return the current answer of another index. Without one, its page becomes due."""
-        settings = self._core.settings
+        settings, key = self._core.settings, index.key
+        if index.why_not_asked:
+            raise _Unchecked(index.why_not_asked)
         if settings.offline:
             raise _Unchecked(OFFLINE)
         if not settings.cache_extra_indexes:
@@ -206,8 +265,9 @@ class WatchService(Service):
 
         return await pages.filter(stored(), key, request)
 
-    async def _by_own_index(self, locked: LockedRelease, this: _Round) -> list[LockFinding]:
-        core, request = self._core, PageRequest(locked.name, is_for_explanation=True)
+    async def _by_own_index(self, search: _Search, this: _Round) -> list[LockFinding]:
+        core, locked = self._core, search.locked
+        request = PageRequest(locked.name, is_for_explanation=True)
         record = core.stored.catalog.page_record(locked.name)
         if record and record.source == DEFAULT_SOURCE and self._is_fresh(OWN_INDEX, record, this):
             request = replace(request, confirmed_since=record.confirmed_at)
@@ -218,12 +278,16 @@ class WatchService(Service):
         except ProjectNotFound as error:
             if isinstance(error, ProjectExcluded) or core.settings.offline:
                 raise
-            return [project_finding("deleted", locked)]
+            if core.index.routes().source_of(locked.name) == DEFAULT_SOURCE:
+                upstream = core.index.upstream
+                has_login = upstream.sharing.has_needed_credentials
+                self._judge_denial(search, upstream.root, has_login=has_login)
+            return search.result([await self._absence(locked, OWN_INDEX, None)])
         if core.settings.offline:
             raise _Unchecked(OFFLINE)
         if page.is_stale or page.is_outage:
             raise _Unchecked(NO_ANSWER)
-        return await self._on_page(locked, page)
+        return search.result(await self._on_page(locked, page))
 
     async def _on_page(self, locked: LockedRelease, page: Page) -> list[LockFinding]:
         key = locked, page.index_url, page.content.version
@@ -231,41 +295,56 @@ class WatchService(Service):
             listed = (await page.decode()).files
             files = await asyncio.to_thread(files_of, locked, listed)
             state = yank_of(locked, files) if files else await self._why_absent(locked, page)
-            newer = await asyncio.to_thread(newer_release, locked, listed)
-            findings = self._known[key] = [each for each in (state, newer) if each is not None]
+            findings = [state] if state else []
+            # An index that never had the release may have a stranger's project of the same name.
+            is_same_project = state is None or state["kind"] != "missing"
+            if is_same_project and (news := await asyncio.to_thread(newer_release, locked, listed)):
+                findings.append(news)
+            self._known[key] = findings
         return findings
 
     async def _why_absent(self, locked: LockedRelease, page: Page) -> LockFinding | None:
-        """Return a deletion, unless a step of the node has left it out, as a mirror's rules do."""
-        doubt = None
+        """Return an absence, unless a step of the node has left it out, as a mirror's rules do."""
+        is_current, remark = True, None
         if page.index_url == OWN_INDEX:
             explained = await explain_page(self._core, locked.name, OWN_INDEX, asks_upstream=True)
-            known, doubt = explained.files, None if explained.is_current else explained.remark
+            known, is_current, remark = explained.files, explained.is_current, explained.remark
         else:
-            known = await asyncio.to_thread(lambda: outcomes((), page.steps()))
-        left_out = (x.file for x in known.values() if not (x.why and x.why.step == "deleted"))
-        if files := files_of(locked, left_out):
+            served = (await page.decode()).files
+            known = await asyncio.to_thread(lambda: outcomes(served, page.steps()))
+        on_index = [
+            outcome.file
+            for outcome in known.values()
+            if not (outcome.why and outcome.why.step == "deleted")
+        ]
+        if files := files_of(locked, on_index):
             return yank_of(locked, files)
-        if doubt is not None:
-            raise _Unchecked(doubt or NO_ANSWER)
-        return finding("deleted", locked)
+        if not is_current:
+            raise _Unchecked(remark or NO_ANSWER)
+        return await self._absence(locked, page.index_url, on_index)
+
+
+def _is_absence(findings: Sequence[LockFinding]) -> bool:
+    return any(found["kind"] in {"deleted", "missing"} for found in findings)
 
 
 def _by_rules(guard: Guard, locked: LockedRelease) -> LockFinding | None:
-    rules, stored = guard.rules(locked.name), guard.catalog.project(locked.name)
-    files = [(x.filename, x.sha256 or "") for x in files_of(locked, stored.files if stored else ())]
+    """Return the block or the quarantine that covers a locked release. Blocks."""
+    all_rules, stored = guard.rules(locked.name), guard.catalog.project(locked.name)
+    listed = files_of(locked, stored.files if stored else ())
+    files = [(file.filename, file.sha256 or "") for file in listed]
     files += [("", sha256) for sha256 in locked.hashes or [""]]
-    for each in (replace(rules, quarantine=None), rules):
+    for rules in (replace(all_rules, quarantine=None), all_rules):
         for filename, sha256 in files:
-            if notice := each.block(locked.version, filename, sha256):
-                reason = notice.message.partition(" is blocked ")[2]
-                if each is rules and rules.quarantine:
-                    return project_finding(
-                        "quarantined", locked, short_line(rules.quarantine.reason)
-                    )
-                if each.block():
-                    return project_finding("blocked", locked, reason)
-                if not each.block(locked.version):
-                    reason = f"its file {filename or sha256}, {reason}"
-                return finding("blocked", locked, reason)
+            reason = rules.why_blocked(locked.version, filename, sha256)
+            if reason is None:
+                continue
+            if rules.quarantine:
+                return project_finding("quarantined", locked, short_line(rules.quarantine.reason))
+            reason = short_line(reason)
+            if rules.block():
+                return project_finding("blocked", locked, reason)
+            if not rules.block(locked.version):
+                reason = f"its file {filename or sha256}, {reason}"
+            return finding("blocked", locked, reason)
     return None

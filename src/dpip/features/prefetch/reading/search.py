@@ -7,6 +7,7 @@ import re
 import sys
 from contextlib import suppress
 from dataclasses import replace
+from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -83,6 +84,19 @@ def find(places: Iterable[Path]) -> FoundFiles:
         _warn_of_unreadable(unreadable)
     others = [path for path in scripts[:MAX_SCRIPTS] if _key(path) not in projects]
     return FoundFiles(tuple(projects.values()), tuple(others), tuple(unreadable))
+
+
+def projects_in(folders: Iterable[Path]) -> list[LocalProject]:
+    """Return what `find` does for the files directly in some folders, which need not exist."""
+    projects: dict[Path, LocalProject] = {}
+    reader, unreadable = ProjectFiles(), list[Path]()
+    for place in filter(os.path.isdir, folders):
+        for folder, files in islice(_walk(place, unreadable), 1):
+            for name in _named(folder, files):
+                _add(projects, _as_locked(LocalProject(folder / name, place), reader))
+    if unreadable:
+        _warn_of_unreadable(unreadable)
+    return list(projects.values())
 
 
 def projects_among(skipped: Iterable[Path]) -> list[LocalProject]:

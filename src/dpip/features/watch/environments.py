@@ -1,0 +1,80 @@
+"""Judges what is installed in the project's environments, by the node's rules alone."""
+
+from __future__ import annotations
+
+import os
+import shlex
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DpipError
+from dpip.base.system.venv_file import venv_in
+from dpip.features.guard.copies.copies import Fault, Judgement, NodeJudge
+from dpip.features.guard.copies.environments import remember_environments, used_environments
+from dpip.features.guard.copies.installs import copies_in
+from dpip.features.prefetch.reading.pythons import shown_path
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from dpip.features.guard.copies.copies import Copy
+    from dpip.features.watch.answers import Kind, PinFinding
+    from dpip.ipc.admin import Admin
+
+
+def installed_copies(home: Path, files: Iterable[Path]) -> list[Copy]:
+    """Return what is installed for the current folder, and beside some files that pin releases.
+
+    This also records the environments, so that `dpip rules who-has` searches them.
+    """
+    beside = [Path(venv_in(file.parent)) for file in files]
+    environments = remember_environments(home, [*used_environments((), os.environ), *beside])
+    return copies_in(sorted(environments))
+
+
+def judge_copies(
+    admin: Admin, copies: Sequence[Copy], of_files: Sequence[PinFinding]
+) -> list[PinFinding]:
+    """Return a finding for each copy that breaks a rule, unless one `of_files` says so already."""
+    try:
+        judgements = NodeJudge(admin).examine(copies, seen_at={}, are_new=False)
+    except DpipError as error:
+        return [_finding("unchecked", copy, error.message) for copy in copies]
+    reported = {
+        (found["name"], found["version"])
+        for found in of_files
+        if found["kind"] in {"blocked", "quarantined"}
+    }
+    findings = [
+        _of_judgement(judgement)
+        for judgement in judgements
+        if (judgement.copy.project, judgement.copy.version) not in reported
+    ]
+    return sorted(findings, key=lambda found: found["name"])
+
+
+def _of_judgement(judgement: Judgement) -> PinFinding:
+    copy, message = judgement.copy, judgement.message
+    if judgement.fault is Fault.UNCHECKED:
+        return _finding(
+            "unchecked", copy, f"its file is unknown, so it may be subject to {message}"
+        )
+    if judgement.fault is Fault.FOREIGN:
+        return _finding("foreign", copy, message, "uninstall it, and install it through dpip")
+    other_release = shlex.quote(f"{copy.project}!={copy.version}")
+    hint = f"uninstall it, or replace it, as with `dpip install {other_release}`"
+    return _finding("blocked", copy, message, hint)
+
+
+def _finding(kind: Kind, copy: Copy, reason: str, hint: str = "") -> PinFinding:
+    return {
+        "kind": kind,
+        "name": copy.project,
+        "version": copy.version,
+        "locked": "",
+        "reason": reason,
+        "hint": hint,
+        "file": str(shown_path(Path(copy.place))),
+        "installed": True,
+        "indirect": False,
+    }

@@ -1,0 +1,200 @@
+"""Finds the files that `dpip outdated` checks, and reads them again when they change."""
+
+from __future__ import annotations
+
+import os
+import sys
+from contextlib import suppress
+from functools import cache, partial
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import UsageError
+from dpip.base.files.cache_directory import state as file_state
+from dpip.base.files.text import MAX_SIZE
+from dpip.base.files.upwards import upwards
+from dpip.cli.text import printable
+from dpip.features.prefetch.reading.files import RemoteIncludes, files_of
+from dpip.features.prefetch.reading.needs import LocalProject
+from dpip.features.prefetch.reading.search import projects_in
+from dpip.features.prefetch.reading.unread import is_never_read
+from dpip.features.watch.locks import WatchedLock, read_locked, unknown_kind
+from dpip.projects import conda
+from dpip.projects.files import ProjectFiles
+from dpip.projects.reader import is_project
+from dpip.projects.setuptools_files import DynamicProject
+from dpip.projects.workspace import ProjectFolder
+from dpip.tools import TOOLS, is_lock
+from dpip.tools.files import PROJECT_FILE
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from dpip.features.watch.answers import LockedRelease
+    from dpip.settings import Settings
+
+STANDARD_INPUT = Path("-")
+_USUAL_NAME = "requirements.txt"
+_FOLDER = "requirements"
+
+
+def _project_folder() -> Path:
+    """Return the folder of the nearest project, from the current one; else the current one."""
+    names = (*(tool.lock_name for tool in TOOLS if tool.lock_format), PROJECT_FILE, _USUAL_NAME)
+    marker = next(filter(os.path.isfile, upwards(Path.cwd(), *names)), None)
+    return Path(os.path.relpath(marker.parent)) if marker else Path()
+
+
+def _files_of_project(root: Path) -> list[Path]:
+    """Return the files that name packages in a project's own folders, in the order of `_rank`."""
+    folders = [root, Path()]
+    with suppress(UsageError):  # An invalid file is reported when it is read.
+        members = ProjectFolder(root, ProjectFiles()).member_folders
+        folders += (Path(os.path.relpath(member)) for member in members)
+    folders += [folder / _FOLDER for folder in folders]
+    # For a member of a workspace, this finds the lock file at the root.
+    paths = [project.path for project in projects_in(dict.fromkeys(folders))]
+    return sorted(paths, key=lambda path: (_rank(path), path.name != _USUAL_NAME))
+
+
+def _rank(path: Path) -> int:
+    """Return 0 for a lock file, 1 for requirements, and 2 for a file such as pyproject.toml."""
+    if is_lock(path.name):
+        return 0
+    return 2 if is_project(path) else 1
+
+
+def _without_repeated_pins(locks: dict[Path, WatchedLock]) -> dict[Path, WatchedLock]:
+    """Leave out the pins that a file of a lower rank has too, and the files that add nothing.
+
+    Requirements are often exported from a lock file, which also knows the index of each package.
+    """
+    ranks: dict[tuple[str, str], int] = {}
+    remaining = {}
+    for path, lock in locks.items():
+        rank = _rank(path)
+        for release in lock.releases:
+            ranks.setdefault((release.name, release.version), rank)
+        own = [release for release in lock.releases if ranks[release.name, release.version] == rank]
+        if own or lock.has_unread_lines or is_lock(path.name):
+            remaining[path] = lock._replace(releases=own)
+    return remaining
+
+
+def _read_stream(stream: Path, location: str) -> bytes:
+    """Return the bytes of standard input or of a pipe. Raises OSError and ValueError."""
+    if location != str(stream):
+        raise ValueError("it is no regular file")
+    if stream == STANDARD_INPUT:
+        return sys.stdin.buffer.read(MAX_SIZE + 1)
+    with stream.open("rb") as pipe:
+        return pipe.read(MAX_SIZE + 1)
+
+
+class WatchedFiles:
+    """The releases in the `named` files; without any, in the project's. Raises UsageError."""
+
+    def __init__(self, named: Sequence[Path], config: Settings) -> None:
+        self._are_named = bool(named)
+        self._root = _project_folder()
+        self.paths = list(dict.fromkeys(named)) or _files_of_project(self._root)
+        self._config = config
+        # A pipe can be read only once.
+        self._read_stream = cache(_read_stream)
+        self._states: dict[Path, object] = {}
+        self._last_seen: dict[Path, object] = {}
+        self.locks = self._read()
+        """The files that have something to check."""
+
+    @property
+    def releases(self) -> list[LockedRelease]:
+        """The releases of all files, each once."""
+        releases = (release for lock in self.locks.values() for release in lock.releases)
+        return sorted(dict.fromkeys(releases), key=lambda release: release.name)
+
+    @property
+    def logins(self) -> dict[str, str]:
+        """The URLs with credentials of the indexes of all files, by their roots."""
+        return {root: url for lock in self.locks.values() for root, url in lock.logins.items()}
+
+    def require_pins(self) -> None:
+        """Raise UsageError if there is no file to check."""
+        if self.locks:
+            return
+        raise UsageError(
+            f"found no lock file and no pinned requirements for {self._root.resolve()}",
+            hint="lock the project, or name a file with -r; to check an environment, run"
+            " `pip freeze | dpip outdated -r -`",
+        )
+
+    def note_omissions(self) -> None:
+        """Say in one line for each file what it has besides the pins that can be checked."""
+        for path, lock in self.locks.items():
+            if lock.omissions:
+                line = f"note: not checked in {path}: {'; '.join(lock.omissions)}"
+                sys.stderr.write(f"{printable(line)}\n")
+
+    def reread(self) -> bool:
+        """Return whether a file has changed. An invalid one, as during a merge, changes nothing."""
+        states: dict[Path, object] = {path: file_state(str(path)) for path in self._states}
+        before, self._last_seen = self._last_seen, states
+        # A file that is still being written may be valid, and end in `lamp==1` for `lamp==1.10`.
+        if states == self._states or states != before:
+            return False
+        self._states = states
+        try:
+            self.locks = self._read()
+        except UsageError as error:
+            sys.stderr.write(f"warning: {error.message}; its earlier contents are watched\n")
+        else:
+            self.note_omissions()
+        return True
+
+    def _read(self) -> dict[Path, WatchedLock]:
+        states: dict[Path, object] = {path: file_state(str(path)) for path in self.paths}
+        readers = {path: self._reader_of(path) for path in self.paths}
+        locks = self._read_named(readers) if self._are_named else self._read_found(readers)
+        included = (path for reader in readers.values() for path in reader.texts)
+        self._states = {path: file_state(str(path)) for path in included} | states
+        return locks
+
+    def _reader_of(self, path: Path) -> ProjectFiles:
+        if conda.is_environment_file(path):
+            project = LocalProject(path, Path(), is_named=self._are_named)
+            return files_of(project, RemoteIncludes(offline=self._config.offline))
+        if self._are_named and (path == STANDARD_INPUT or _is_pipe(path)):
+            return ProjectFiles(read_other=partial(self._read_stream, path))
+        return ProjectFiles()
+
+    def _read_named(self, readers: dict[Path, ProjectFiles]) -> dict[Path, WatchedLock]:
+        locks = {}
+        for path, reader in readers.items():
+            if is_never_read(path):
+                raise unknown_kind(path)
+            locks[path] = read_locked(path, reader, self._config, is_named=True)
+            if not (locks[path].releases or is_lock(path.name)):
+                raise UsageError(f"{path} pins no release", hint="lock it, and name the lock file")
+        return locks
+
+    def _read_found(self, readers: dict[Path, ProjectFiles]) -> dict[Path, WatchedLock]:
+        """Read the project's files. A broken one beside others must not hide what those pin."""
+        locks, errors = {}, []
+        for path, reader in readers.items():
+            try:
+                locks[path] = read_locked(path, reader, self._config, is_named=False)
+            except DynamicProject:
+                continue  # Only a build would tell its requirements, so it is no pinned file.
+            except UsageError as error:
+                if is_lock(path.name):
+                    raise
+                errors.append(error)
+                locks[path] = WatchedLock([], {}, set(), [error.message], has_unread_lines=True)
+        if errors and not any(lock.releases for lock in locks.values()):
+            raise errors[0]
+        return _without_repeated_pins(locks)
+
+
+def _is_pipe(path: Path) -> bool:
+    with suppress(OSError):
+        return path.is_fifo()
+    return False

@@ -1,0 +1,38 @@
+"""The limits of a project that make a newer release no news: its Python, and `exclude-newer`."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from packaging.version import Version
+
+from dpip.client.environments.target_environment import local_version
+from dpip.features.prefetch.reading.pythons import in_version_file, whole_version
+from dpip.projects import conda
+from dpip.projects.without_builds import working_directory
+from dpip.resolver.search.request import NEVER
+
+if TYPE_CHECKING:
+    from dpip.projects.project import UserProject
+
+
+def oldest_python(project: UserProject) -> str | None:
+    """Return the oldest Python that a project supports, or else the oldest that it is used with."""
+    if project.python.clauses:
+        return next(iter(project.python.oldest_and_newest), None)
+    if of_conda := conda.pythons_of(project.path):
+        return whole_version(of_conda[0])
+    folder = working_directory(project.path)
+    versions = [in_version_file(folder), local_version(folder)]
+    if active := os.environ.get("VIRTUAL_ENV"):
+        versions.append(local_version(Path(active).parent, Path(active).name))
+    return min(map(whole_version, filter(None, versions)), key=Version, default=None)
+
+
+def uploaded_before(project: UserProject, name: str) -> float | None:
+    """Return the time from which on a project ignores the uploads of a package, if there is one."""
+    settings = project.settings
+    cutoff = settings.exclude_newer_packages.get(name, settings.exclude_newer)
+    return None if cutoff == NEVER else cutoff
