@@ -55,3 +55,8 @@ def test_the_advice_names_the_member_that_has_the_bound() -> None:
 )
 def test_a_bound_that_one_add_cannot_replace_is_left_to_the_user(text: str) -> None:
     assert advice(text) == f"allow another release of lamp in pyproject.toml, then {UPGRADE}"
+
+
+def test_an_extra_of_poetry_is_left_to_the_user() -> None:
+    said = advice("optional-dependencies.web = ['lamp (>=1.0,<2.0)']", "poetry.lock")
+    assert said.startswith("allow another release of lamp in pyproject.toml, then run ")

@@ -12,16 +12,16 @@ from dpip.projects.lookup import project_tool
 from dpip.tools import is_lock
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
+
     from dpip.projects.declared import Declared
 
 _LOWER_BOUND = r"(?:^|,)[\s(]*(?:>=|={1,3}|~=?|\^)?\s*(\d[\w.!+]*?)(?:\.\*)?[\s)]*(?=,|$)"
 """A clause that admits nothing older than its version. poetry also has `^`, `~` and no operator."""
-_ADD_OPTIONS = {
-    "uv": (("--group",), ("--optional",)),
-    "poetry": (("--group",), ("--optional",)),
-    "pdm": (("--dev", "--group"), ("--group",)),
-}
-"""The options of each tool's `add` before the name of a group, and before that of an extra."""
+_GROUP_OPTIONS = {"uv": ["--group"], "poetry": ["--group"], "pdm": ["--dev", "--group"]}
+"""The options of each tool's `add` that stand before the name of a dependency group."""
+_EXTRA_OPTIONS = {"uv": ["--optional"], "pdm": ["--group"]}
+"""The options before the name of an extra. poetry's `add` would leave the old bound in force."""
 
 
 def advice_to_upgrade(file: Path, package: str, version: str | None = None) -> str:
@@ -43,8 +43,8 @@ def advice_to_upgrade(file: Path, package: str, version: str | None = None) -> s
     # `add` writes such a bound. Unless there is a newer release, no upgrade can meet it.
     if version and any(_allows_nothing_older(dependency, version) for dependency in declared):
         tool = reader.tool
-        if len(declared) == 1 and declared[0].is_plain and tool.name in _ADD_OPTIONS:
-            advice = f"run `dpip run -- {_add_command(tool.name, declared[0], version)}`"
+        if command := _add_command(tool.name, declared, version):
+            advice = f"run `dpip run -- {command}`"
         else:
             advice = f"allow another release of {package} in {tool.project_file}, then {advice}"
     return advice if file.parent.resolve() == Path.cwd() else f"in {file.parent}, {advice}"
@@ -60,14 +60,20 @@ def _allows_nothing_older(dependency: Declared, version: str) -> bool:
     return False
 
 
-def _add_command(tool: str, dependency: Declared, version: str) -> str:
-    """Return the command that replaces a requirement by one for any other version."""
-    for_group, for_extra = _ADD_OPTIONS[tool]
+def _add_command(tool: str, declared: Sequence[Declared], version: str) -> str | None:
+    """Return the command after which a project allows any other version of a package.
+
+    `declared` are its requirements on the package. Returns None if one `add` cannot replace them.
+    """
+    dependency, *others = declared
+    able_tools = _EXTRA_OPTIONS if dependency.extra else _GROUP_OPTIONS
+    if others or not dependency.is_plain or tool not in able_tools:
+        return None
     words = [tool, "add"]
     if dependency.member:
         words += ["--package", dependency.member]
     if dependency.group:
-        words += [*for_group, dependency.group]
+        words += [*_GROUP_OPTIONS[tool], dependency.group]
     if dependency.extra:
-        words += [*for_extra, dependency.extra]
+        words += [*_EXTRA_OPTIONS[tool], dependency.extra]
     return shlex.join([*words, f"{dependency.name}{dependency.extras}!={version}"])

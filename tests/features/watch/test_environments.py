@@ -61,7 +61,6 @@ def test_standard_input_and_pipes_are_read(machine: Machine) -> None:
         ("uv", "--dev lamp"),
         ("uv", "--optional web 'lamp>=2'"),
         pytest.param("poetry", "--group test lamp", marks=pytest.mark.full),
-        pytest.param("poetry", "--optional web lamp", marks=pytest.mark.full),
         pytest.param("pdm", "--dev --group test lamp", marks=pytest.mark.full),
         pytest.param("pdm", "--group web lamp", marks=pytest.mark.full),
     ],

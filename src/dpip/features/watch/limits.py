@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -12,7 +13,6 @@ from dpip.client.environments.target_environment import local_version
 from dpip.features.prefetch.reading.pythons import in_version_file, whole_version
 from dpip.projects import conda
 from dpip.projects.without_builds import working_directory
-from dpip.resolver.search.request import NEVER
 
 if TYPE_CHECKING:
     from dpip.projects.project import UserProject
@@ -35,4 +35,5 @@ def uploaded_before(project: UserProject, name: str) -> float | None:
     """Return the time from which on a project ignores the uploads of a package, if there is one."""
     settings = project.settings
     cutoff = settings.exclude_newer_packages.get(name, settings.exclude_newer)
-    return None if cutoff == NEVER else cutoff
+    # `false` lifts the limit, and is read as a time in the far future.
+    return cutoff if cutoff is not None and cutoff < time.time() else None

@@ -3,17 +3,22 @@
 from __future__ import annotations
 
 import os
+import re
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.http.credentials import Credentials, Login
 from dpip.base.http.urls import index_root, split_credentials
-from dpip.base.secrets.url_secrets import VARIABLE, expand_variables
+from dpip.base.secrets.url_secrets import expand_variables
 from dpip.projects.indexes import credentials_in_variables
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from dpip.projects.project import UserProject
+
+
+_VARIABLE = re.compile(r"\$\{([^}]*)\}")
+"""Any variable, also one in small letters, which pdm expands and pip does not."""
 
 
 class IndexLogins(NamedTuple):
@@ -42,14 +47,17 @@ def index_logins(
         url = expand_variables(written, os.environ) if is_named else written
         if (root := index_root(url)) is None:
             continue
-        if variable := VARIABLE.search(url):
+        if variable := _VARIABLE.search(url):
             if not is_named:
                 why_not_asked[root] = (
                     f"the URL of {root} has the variable {variable[1]}, and a clone could name any"
                     f" secret; if you trust it, run `dpip outdated -r {project.path}`"
                 )
             elif root not in logins:
-                why_not_asked[root] = f"the URL of {root} needs the variable {variable[1]}; set it"
+                why_not_asked[root] = (
+                    f"the URL of {root} needs the variable {variable[1]}"
+                    ", for which dpip has no value"
+                )
         elif login := split_credentials(url)[1]:
             logins[root] = Login(*login, logins.get(root, Login()).authenticate)
     return IndexLogins({root: login.url_of(root) for root, login in logins.items()}, why_not_asked)

@@ -109,8 +109,9 @@ class Filters:
     @property
     def targets(self) -> list[tuple[str | None, str | None]]:
         """Each Python with each platform. None stands for any, if the rules name none."""
-        platforms = with_usual_machines(self.platforms or ())
-        return list(product(self.pythons or [None], platforms or [None]))
+        pythons: Sequence[str | None] = self.pythons or ()
+        platforms: Sequence[str | None] = with_usual_machines(self.platforms or ())
+        return list(product(pythons or [None], platforms or [None]))
 
     def files_by_target(self, files: Iterable[File]) -> Iterator[list[File]]:
         """Yield for each target the files that it can install."""
