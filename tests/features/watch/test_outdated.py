@@ -272,3 +272,23 @@ def test_another_kind_of_file_is_refused_in_plain_words(name):
     done = dpip("outdated", "-r", name)
     assert done.returncode == 2
     assert f"{name} is neither a valid requirements file nor a lock file" in done.stderr
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        {"pyproject.toml": "[tool.ruff]\nline-length = 100\n"},
+        {"pyproject.toml": f"{PROJECT}dependencies = ['lamp==1.0', 'desk']\n"},
+        {"pyproject.toml": f"{PROJECT}dynamic = ['dependencies']\n"},
+        {"pyproject.toml": "[tool.poetry]\nname = 'shop'\n[tool.poetry.dependencies]\nlamp = '^1'"},
+        {"setup.py": "import setuptools\nsetuptools.setup(install_requires=compute())"},
+        {"Pipfile": "[packages]\nlamp = '*'\n"},
+        {"requirements-dev.txt": "# nothing yet\n", "requirements.in": "lamp"},
+        {"environment.yml": "dependencies:\n- numpy\n"},
+    ],
+)
+def test_files_without_pins_of_their_own_change_nothing(files):
+    write({"requirements.txt": "lamp==1.0", **files})
+    done = dpip("outdated")
+    assert (done.returncode, done.stderr) == (0, "")
+    assert done.stdout == "Checked 1 package in requirements.txt\n"

@@ -20,7 +20,7 @@ from dpip.features.watch.environments import installed_copies, judge_copies
 from dpip.features.watch.files import WatchedFiles
 from dpip.features.watch.findings import finding
 from dpip.features.watch.other_indexes import request_pages
-from dpip.features.watch.report import Report, summary
+from dpip.features.watch.report import FindingsPrinter, summary
 from dpip.ipc.admin import Admin
 from dpip.projects.upgrades import advice_to_upgrade
 from dpip.store.catalog.file_records import UNVERIFIED
@@ -66,10 +66,10 @@ def run(args: argparse.Namespace) -> int:
     """Print the findings; returns the exit code."""
     config = settings.load()
     watched = WatchedFiles(args.requirement, config)
-    report = Report(as_json=args.json, lists_all=args.verbose > 0)
+    printer = FindingsPrinter(as_json=args.json, lists_all=args.verbose > 0)
     if args.follow:
         watched.require_pins()
-        _follow(watched, config, report)
+        _follow(watched, config, printer)
     copies = installed_copies(config.home, watched.paths)
     if not copies:
         watched.require_pins()
@@ -77,7 +77,7 @@ def run(args: argparse.Namespace) -> int:
         admin = ensure_current(config).admin
         findings = _check(admin, watched, config, confirms=True)
         findings += judge_copies(admin, copies, findings)
-    report.print_findings(findings, names_files=len(watched.locks) > 1)
+    printer.print_findings(findings, names_files=len(watched.locks) > 1)
     watched.note_omissions()
     has_bad_release = any(found["kind"] in GONE_BAD for found in findings)
     if not has_bad_release:
@@ -188,7 +188,7 @@ class _FollowedNode:
         return running
 
 
-def _follow(watched: WatchedFiles, config: Settings, report: Report) -> None:
+def _follow(watched: WatchedFiles, config: Settings, printer: FindingsPrinter) -> None:
     """Print each finding when it appears, until the user ends the command."""
     node = _FollowedNode(config)
     known: dict[tuple[str, ...], PinFinding] = {}
@@ -206,7 +206,7 @@ def _follow(watched: WatchedFiles, config: Settings, report: Report) -> None:
                     copies = installed_copies(config.home, watched.paths)
                     findings += judge_copies(admin, copies, findings)
                 new = [found for found in findings if _key(found) not in known]
-                report.print_findings(new, names_files=len(watched.locks) > 1)
+                printer.print_findings(new, names_files=len(watched.locks) > 1)
                 known = _still_known(known, findings)
                 due, failure = time.monotonic() + min(INTERVAL, config.page_max_age), None
         except DpipError as error:

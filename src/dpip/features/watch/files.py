@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
 from dpip.base.files.cache_directory import state as file_state
-from dpip.base.files.text import MAX_SIZE
+from dpip.base.files.text import MAX_SIZE, text_of
 from dpip.base.files.upwards import upwards
 from dpip.cli.text import printable
 from dpip.features.prefetch.reading.files import RemoteIncludes, files_of
@@ -26,6 +26,7 @@ from dpip.projects.setuptools_files import DynamicProject
 from dpip.projects.workspace import ProjectFolder
 from dpip.tools import TOOLS, is_lock
 from dpip.tools.files import PROJECT_FILE
+from dpip.tools.pipenv import PIPENV
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -53,7 +54,9 @@ def _files_of_project(root: Path) -> list[Path]:
         folders += (Path(os.path.relpath(member)) for member in members)
     folders += [folder / _FOLDER for folder in folders]
     # For a member of a workspace, this finds the lock file at the root.
-    paths = [project.path for project in projects_in(dict.fromkeys(folders))]
+    found = (project.path for project in projects_in(dict.fromkeys(folders)))
+    # dpip cannot read a Pipfile without its lock file, which matters only if it may pin something.
+    paths = [path for path in found if path.name != PIPENV.project_file or "==" in text_of(path)]
     return sorted(paths, key=lambda path: (_rank(path), path.name != _USUAL_NAME))
 
 

@@ -24,8 +24,8 @@ _STATES = {"quarantined": "in quarantine", "missing": "not on the index"}
 """The words for the kinds of findings that are no plain word themselves."""
 
 
-class Report(NamedTuple):
-    """How findings are printed. With `lists_all`, each indirect dependency has its own line too."""
+class FindingsPrinter(NamedTuple):
+    """Prints findings. With `lists_all`, each indirect dependency has its own line too."""
 
     as_json: bool
     lists_all: bool
