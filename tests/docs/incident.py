@@ -76,7 +76,7 @@ def bad_release(
         assert _alarms(member) == []
 
     server.run(UNDO[0])
-    assert "lamp 2.0 is released (locked: 1.0)" in alice.run(OUTDATED[0])
+    assert "with newer releases: lamp" in alice.run(OUTDATED[0])
 
 
 def _in_new_project(machine: Machine) -> Machine:
