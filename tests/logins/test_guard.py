@@ -247,3 +247,52 @@ def test_a_real_open_index_that_lacks_every_name(office: Office, tmp_path, name)
             in office.machine.dpip("resolve", "--no-cache", "-r", "requirements.txt").stdout
         )
         office.machine.dpip("prefetch")
+
+
+@pytest.mark.parametrize(
+    ("how", "option"), [("404", "--extra-index-url"), ("redirect", "--index-url")]
+)
+def test_outdated_leaves_a_hidden_name_unchecked(office: Office, how, option) -> None:
+    office.hide(how)
+    require(office, f"{PRIVATE}==1.0", option=option)
+    done = office.run("outdated")
+    office.assert_stopped(done, "could not be checked", HOW_TO_LOG_IN)
+    assert done.returncode == 9
+
+
+@pytest.mark.parametrize("how", ["404", "redirect"])
+def test_outdated_doubts_the_nodes_own_upstream_too(office: Office, how) -> None:
+    office.hide(how)
+    office.machine.dpip("config", "set", "index_url", office.company.url)
+    office.machine.write({"requirements.txt": f"{PRIVATE}==1.0\n"})
+    done = office.run("outdated")
+    assert (done.returncode, "is released" in done.stdout) == (9, False)
+    assert HOW_TO_LOG_IN in done.stdout
+
+
+def test_outdated_takes_any_of_its_releases_as_proof(office: Office) -> None:
+    without_list(office)
+    office.company.add("zinc", wheel("zinc", "1.0"))
+    others = [f"bulb{number}" for number in range(40)]
+    for name in others:
+        office.pypi.add(name, wheel(name, "1.0"))
+    require(office, *(f"{name}==1.0" for name in (*others, "zinc")))
+    assert office.run("outdated").stdout.startswith("Checked 41 packages")
+    assert not office.list_requests()
+
+    require(office, "nowhere==1.0", "zinc==1.0")
+    done = office.run("outdated")
+    assert (done.returncode, "nowhere 1.0 is not on the index" in done.stdout) == (1, True)
+
+
+def test_outdated_needs_no_proof_for_a_file_that_is_pinned_by_hash(office: Office) -> None:
+    office.hide("404")
+    [lamp], [private] = office.pypi.projects["lamp"], office.company.projects[PRIVATE]
+    pins = [
+        f"lamp==1.0 --hash=sha256:{lamp.sha256}",
+        f"{PRIVATE}==1.0 --hash=sha256:{private.sha256}",
+    ]
+    require(office, *pins)
+    done = office.run("outdated")
+    assert (done.returncode, "is released" in done.stdout) == (9, False)
+    assert "Checked 1 of 2 packages" in done.stdout

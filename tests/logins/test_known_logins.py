@@ -237,3 +237,13 @@ def test_a_login_that_only_a_plugin_of_the_tool_has(office: Office) -> None:
     # The tool itself is not hindered by the denials that are stored.
     office.machine.dpip("run", "--", programs.require("poetry"), "lock")
     assert "acme_tool-1.0" in (office.machine.project / "poetry.lock").read_text("utf-8")
+
+
+def test_outdated_stops_for_the_usual_login_of_poetry(office: Office) -> None:
+    office.hide("redirect")
+    write(poetry_project(office, is_bound=False) / "auth.toml", f"[http-basic.acme]\n{BOTH}")
+    office.machine.call(programs.require("poetry"), "lock")
+    office.company.requests.clear()
+    done = office.machine.dpip("outdated", code=9)
+    office.assert_stopped(done, "could not be checked", "poetry config repositories.acme")
+    assert not office.company.requests

@@ -7,7 +7,7 @@ import shlex
 from typing import TYPE_CHECKING
 
 from dpip.base.files.upwards import upwards
-from dpip.base.http.credentials import KnownLogin, Login, from_keyring
+from dpip.base.http.credentials import ANY_VARIABLE, KnownLogin, Login, from_keyring
 from dpip.base.http.urls import (
     Origin,
     index_root,
@@ -15,7 +15,6 @@ from dpip.base.http.urls import (
     split_credentials,
     without_credentials,
 )
-from dpip.base.secrets.token_shapes import VARIABLE
 from dpip.projects.lookup import BY_NAME, PROJECT_TOOLS
 from dpip.projects.model import (
     NamedIndex,
@@ -103,7 +102,7 @@ def known_logins(
 
 def _known_login(index: NamedIndex, environ: Mapping[str, str]) -> KnownLogin | None:
     to_netrc = "add its login to ~/.netrc"
-    if variable := VARIABLE.search(" ".join((index.url, *(index.login or ())))):
+    if variable := ANY_VARIABLE.search(" ".join((index.url, *(index.login or ())))):
         if not environ.get(variable[1]):
             return KnownLogin(f"the variable {variable[1]} is not set", f"set it, or {to_netrc}")
         why = f"this command does not read {variable[0]}, because a clone could name any secret"

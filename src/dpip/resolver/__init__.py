@@ -50,6 +50,7 @@ on its way to `formats`, and must not wait for the solver. Type checkers read `_
 
 __all__ = [
     "BuildOptions",
+    "Denial",
     "Explanation",
     "Impossible",
     "IndexConfig",

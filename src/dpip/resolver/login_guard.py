@@ -102,12 +102,12 @@ class LoginGuard:
         self._changed = threading.Condition()
         self._searching = threading.Lock()
 
-    def missing_login(self, url: str, transport: Transport) -> LoginNeeded | None:
+    def missing_login(self, url: str, credentials: Credentials) -> LoginNeeded | None:
         """Return the error for an index that would be asked without a login that dpip knows of.
 
         `url` is that of the index, or of a page of --find-links. It may have credentials.
         """
-        index, credentials = index_root(url), transport.credentials
+        index = index_root(url)
         if index is None or self.has_no_logins(index) or credentials.is_never_sent(index):
             return None
         known = self._known_logins.get(index)

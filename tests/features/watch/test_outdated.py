@@ -199,9 +199,9 @@ def test_only_a_named_file_gets_the_value_of_a_variable(index, name):
             write({name: f"--extra-index-url {url}\nlamp==1.0"})
         index.projects.clear()
         done = dpip("outdated", CLOUD_SECRET="s3cret")
-        assert (done.returncode, "has the variable CLOUD_SECRET" in done.stdout) == (9, True)
+        assert (done.returncode, "does not read ${CLOUD_SECRET}" in done.stdout) == (9, True)
         done = dpip("outdated", "-r", name)
-        assert (done.returncode, "needs the variable CLOUD_SECRET" in done.stdout) == (9, True)
+        assert (done.returncode, "CLOUD_SECRET is not set" in done.stdout) == (9, True)
         assert other.requests + index.requests == []
         assert dpip("outdated", "-r", name, CLOUD_SECRET="s3cret").returncode == 0
         assert any("authorization" in seen.headers for seen in other.requests)

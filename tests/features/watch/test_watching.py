@@ -183,6 +183,7 @@ def test_each_kind_of_change_on_the_index_of_the_project(index, company, tmp_pat
 @pytest.mark.parametrize("named_by", ["file", "pip", "uv"])
 def test_upstream_hears_only_of_what_an_extra_index_lacks(index, company, tmp_path, named_by):
     company.add("lamp", LAMP, wheel("lamp", "1.1"))
+    company.add("rug", wheel("rug", "1.0"))  # An index that shows nothing may have been closed.
     index.add("lamp", wheel("lamp", "99.0"))
     index.add("desk", desk := wheel("desk", "1.0"), wheel("desk", "2.0"))
     in_file = company.url if named_by == "file" else ""

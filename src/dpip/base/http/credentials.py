@@ -11,6 +11,7 @@ from __future__ import annotations
 import json
 import netrc
 import os
+import re
 import subprocess
 import threading
 import time
@@ -26,7 +27,6 @@ from urllib.parse import quote, urlsplit
 from dpip.base.errors import UsageError
 from dpip.base.files import toml
 from dpip.base.http.urls import index_root, origin_of, split_credentials, without_credentials
-from dpip.base.secrets.token_shapes import VARIABLE
 from dpip.base.system.places import uv_data
 from dpip.base.system.programs import absolute_search_path, find_program
 
@@ -44,6 +44,8 @@ HOW_TO_AUTHENTICATE = (
     " stored is used only after `poetry config repositories.NAME URL`; those in a keyring need the"
     " command `keyring` or dpip's extra `keyring`"
 )
+ANY_VARIABLE = re.compile(r"\$\{([^}]+)\}")
+"""A variable in a URL, also one in small letters, which pdm expands and pip does not."""
 _POLICY = "#authenticate="
 """What stands between a URL of `Login.url_of` and its `authenticate`."""
 
@@ -122,7 +124,7 @@ class Credentials:
         A user alone is none, nor is netrc's entry for any host, or a variable without its value.
         """
         found = self._find(url)
-        if found is None or not found[1] or VARIABLE.fullmatch(found[1]):
+        if found is None or not found[1] or ANY_VARIABLE.fullmatch(found[1]):
             return None
         entries = self._netrc.hosts if self._netrc else {}
         if urlsplit(url).hostname not in entries and "default" in entries:

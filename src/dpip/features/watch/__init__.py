@@ -4,6 +4,6 @@
 `service.py` has the node look at each project as for an install, so its rules, routes and team
 count. `findings.py` says what a page means for a locked release, `environments.py` adds what is
 installed against the rules, and `report.py` prints it all. Only the command has the credentials for
-a project's own indexes, so `other_indexes.py` requests those pages through the node, when the node
-says that they are due.
+a project's own indexes, so `checking.py` has `other_indexes.py` request those pages through the
+node, when the node says that they are due.
 """

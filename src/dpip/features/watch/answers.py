@@ -83,6 +83,10 @@ class LockCheck(TypedDict):
     """Those of each release, in the order of the request."""
     due: list[list[str]]
     """The pages of other indexes that the command has to request, each as index and name."""
+    denied: dict[str, list[str]]
+    """The names that wait for the command's word on an index, which denies them without a login."""
+    open_pages: dict[str, str]
+    """The indexes that have shown a page without a login, each with the name of its project."""
 
 
 CHECK_LOCKED: AdminCommand[LockCheck] = RepeatableCommand("check_locked")

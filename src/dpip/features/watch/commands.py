@@ -12,30 +12,24 @@ from dpip.base.errors import DpipError, NotRunning
 from dpip.cli.arguments import add_json
 from dpip.cli.output import print_result
 from dpip.client.node import users
-from dpip.client.node.link import NodeLink
-from dpip.client.proxy.own_commands import HomeNode
 from dpip.features.team.status import ensure_current
-from dpip.features.watch.answers import CHECK_LOCKED, GONE_BAD, RULES_VERSION
+from dpip.features.watch.answers import GONE_BAD, RULES_VERSION
+from dpip.features.watch.checking import ReleaseCheck
 from dpip.features.watch.environments import installed_copies, judge_copies
 from dpip.features.watch.files import WatchedFiles
-from dpip.features.watch.findings import finding
-from dpip.features.watch.other_indexes import request_pages
 from dpip.features.watch.report import FindingsPrinter, summary
 from dpip.ipc.admin import Admin
 from dpip.projects.upgrades import advice_to_upgrade
-from dpip.store.catalog.file_records import UNVERIFIED
 
 if TYPE_CHECKING:
     import argparse
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Sequence
 
-    from dpip.features.watch.answers import LockedRelease, LockFinding, PinFinding
+    from dpip.features.watch.answers import LockFinding, PinFinding
     from dpip.features.watch.locks import WatchedLock
     from dpip.settings import Settings
 
 EXIT_GONE_BAD, EXIT_UNCHECKED = 1, 9
-BATCH = 32
-"""Releases in one request to the node, which must answer within a minute."""
 POLL = 2.0
 """Seconds between looks at the files and at the version of the node's rules."""
 INTERVAL = 60.0
@@ -99,20 +93,8 @@ def _check(
 
     With `confirms`, the indexes are asked even for pages that are fresh.
     """
-    releases = watched.releases
-    answers: list[list[LockFinding]] = []
-    for start in range(0, len(releases), BATCH):
-        batch = releases[start : start + BATCH]
-        try:
-            answers += _check_batch(admin, batch, watched.logins, config, confirms=confirms)
-        except DpipError as error:
-            if not start:
-                raise
-            # What was found before must not be lost.
-            for release in releases[start:]:
-                answers.append([finding("unchecked", release, error.message)])
-            break
-    by_release = dict(zip(releases, answers, strict=True))
+    check = ReleaseCheck(admin, watched.logins, config, confirms=confirms)
+    by_release = check.findings_of(watched.releases)
     findings = (
         _with_file(found, path, lock)
         for path, lock in watched.locks.items()
@@ -121,30 +103,6 @@ def _check(
     )
     # A file may pin a release several times, as for different platforms.
     return list({_key(found): found for found in findings}.values())
-
-
-def _check_batch(
-    admin: Admin,
-    releases: Sequence[LockedRelease],
-    logins: Mapping[str, str],
-    config: Settings,
-    *,
-    confirms: bool,
-) -> list[list[LockFinding]]:
-    """Return the findings of each release, and request the pages that the node needs for them."""
-    since = time.time()
-    requested: dict[str, str] = {}
-    while True:
-        answer = admin.post(
-            CHECK_LOCKED, releases=releases, requested=requested, since=since, confirms=confirms
-        )
-        if not answer["due"]:
-            return answer["findings"]
-        node = HomeNode(config, NodeLink(config, admin.node))
-        for index in {index for index, _ in answer["due"]}:
-            names = {name for of_index, name in answer["due"] if of_index == index}
-            login = logins.get(index.removesuffix(UNVERIFIED), "")
-            requested |= request_pages(node, index, names, login)
 
 
 def _with_file(found: LockFinding, path: Path, lock: WatchedLock) -> PinFinding:

@@ -113,7 +113,7 @@ def read_locked(
     # The node's own index has the names of a team's private one.
     private = {url for url in urls if (at := own.find(url)) and at.path.rstrip("/") == "/private"}
     other_urls = urls - usual - private
-    logins = index_logins(project, needs.credentials, other_urls, is_named=is_named)
+    logins = index_logins(project, needs, other_urls, settings, is_named=is_named)
     others = {url: _other_index(url, connection, logins) for url in other_urls}
     python = oldest_python(project)
     releases = []

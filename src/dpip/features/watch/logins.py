@@ -1,24 +1,29 @@
-"""Decides with which login each index of a project is asked, or that it is not asked."""
+"""With which login each index of a project is asked, and whether it is believed without one."""
 
 from __future__ import annotations
 
 import os
-import re
+from contextlib import closing
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.http.credentials import Credentials, Login
+from dpip.base.http.transport import Transport
 from dpip.base.http.urls import index_root, split_credentials
+from dpip.base.pip.config import connection_settings
 from dpip.base.secrets.url_secrets import expand_variables
+from dpip.client.command.login_guard import login_guard
+from dpip.client.proxy.own_commands import OwnRelay
 from dpip.projects.indexes import credentials_in_variables
+from dpip.resolver import Denial
+from dpip.resolver.errors import LoginNeeded
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
+    from dpip.client.proxy.own_commands import HomeNode
+    from dpip.features.prefetch.reading.needs import Needs
     from dpip.projects.project import UserProject
-
-
-_VARIABLE = re.compile(r"\$\{([^}]*)\}")
-"""Any variable, also one in small letters, which pdm expands and pip does not."""
+    from dpip.settings import Settings
 
 
 class IndexLogins(NamedTuple):
@@ -31,33 +36,59 @@ class IndexLogins(NamedTuple):
 
     def has_login(self, root: str) -> bool:
         """Return whether an index gets a login, which may also be one from a netrc file."""
-        return Credentials([self.urls.get(root, root)]).find(root) is not None
+        return Credentials([self.urls.get(root, root)]).login_for(root) is not None
 
 
 def index_logins(
-    project: UserProject, known: Mapping[str, Login], urls: Iterable[str], *, is_named: bool
+    project: UserProject, needs: Needs, urls: Iterable[str], settings: Settings, *, is_named: bool
 ) -> IndexLogins:
     """Return the logins for a project's indexes, and for further `urls` as its file writes them.
 
-    `known` has the logins without variables. The others need a file that `is_named` by the user.
+    Variables in a URL are expanded only for a file that `is_named` by the user.
     """
-    logins = credentials_in_variables(project.path.absolute().parent, os.environ) | dict(known)
-    why_not_asked = {}
+    logins = credentials_in_variables(project.path.absolute().parent, os.environ)
+    logins |= needs.credentials
+    known, roots = dict(needs.known_logins), set()
     for written in (*sorted(urls), *(index.url for index in project.indexes.declared)):
         url = expand_variables(written, os.environ) if is_named else written
         if (root := index_root(url)) is None:
             continue
-        if variable := _VARIABLE.search(url):
-            if not is_named:
-                why_not_asked[root] = (
-                    f"the URL of {root} has the variable {variable[1]}, and a clone could name any"
-                    f" secret; if you trust it, run `dpip outdated -r {project.path}`"
-                )
-            elif root not in logins:
-                why_not_asked[root] = (
-                    f"the URL of {root} needs the variable {variable[1]}"
-                    ", for which dpip has no value"
-                )
-        elif login := split_credentials(url)[1]:
+        roots.add(root)
+        if "${" not in url and (login := split_credentials(url)[1]):
             logins[root] = Login(*login, logins.get(root, Login()).authenticate)
-    return IndexLogins({root: login.url_of(root) for root, login in logins.items()}, why_not_asked)
+        elif "${" in url and root in known and not is_named:
+            hint = f"if you trust it, run `dpip outdated -r {project.path}`"
+            known[root] = known[root]._replace(hint=hint)
+    with_logins = {root: login.url_of(root) for root, login in logins.items()}
+    guard, why_not_asked = login_guard(settings, known_logins=known), {}
+    for root in roots:
+        if error := guard.missing_login(root, Credentials([with_logins.get(root, root)])):
+            why_not_asked[root] = f"{error.message}; {error.hint}"
+    return IndexLogins(with_logins, why_not_asked)
+
+
+def doubts_about(
+    denied: Mapping[str, list[str]],
+    open_pages: Mapping[str, str],
+    logins: Mapping[str, str],
+    node: HomeNode,
+) -> dict[str, str]:
+    """Return for each index that has denied names without a login why it is not believed, or "".
+
+    `open_pages` has the indexes that have shown a page without a login, with its project.
+    """
+    guard = login_guard(node.settings, node_url=node.url)
+    for root, name in open_pages.items():
+        guard.note_page(root, name, is_stored=False)
+    doubts = dict.fromkeys(denied, "")
+    connection = connection_settings()
+    relay = OwnRelay(node, connection, denied, offline=True)
+    for root, names in denied.items():
+        for name in names:
+            guard.note_denial(Denial(root, name))
+        with closing(Transport([logins.get(root, root)], connection, relay=relay)) as transport:
+            try:
+                guard.require_proof(Denial(root, names[0]), transport)
+            except LoginNeeded as error:
+                doubts[root] = f"{root} has shown nothing without a login; {error.hint}"
+    return doubts

@@ -9,7 +9,9 @@ from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
 from dpip.base.http.credentials import HOW_TO_AUTHENTICATE
+from dpip.base.http.errors import BadAnswer
 from dpip.base.http.transport import Request, Transport
+from dpip.base.http.urls import is_in_index
 from dpip.base.pip.config import connection_settings
 from dpip.base.threads.workers import in_parallel
 from dpip.client.proxy.own_commands import OwnRelay
@@ -21,6 +23,7 @@ from dpip.store.catalog.file_records import UNVERIFIED
 if TYPE_CHECKING:
     from collections.abc import Collection
 
+    from dpip.base.http.transport import Response
     from dpip.client.proxy.own_commands import HomeNode
 
 _HEADERS = {"Accept": ACCEPT, "Cache-Control": "max-age=0"}
@@ -43,12 +46,17 @@ def request_pages(node: HomeNode, index: str, names: Collection[str], login: str
     relay = OwnRelay(node, connection, [root], offline=True)
     failures: list[str] = []
 
+    def stay_on_index(_response: Response, target: str) -> None:
+        # The node has stored the redirect. Whether its target may hear the name is decided later.
+        if not is_in_index(target, root):
+            raise BadAnswer(f"{root} redirects to another place")
+
     def request(url: str) -> str:
         if failures:
             return failures[0]
         start = time.monotonic()
         try:
-            with transport.send(Request(url, _HEADERS)) as response:
+            with transport.send(Request(url, _HEADERS, check_redirect=stay_on_index)) as response:
                 is_stale = "warning" in response.headers
                 reason = NO_ANSWER if is_stale else _reason_of(response.status, root)
                 if response.status < 500 and not is_stale:

@@ -20,7 +20,7 @@ from packaging.version import InvalidVersion, Version
 
 from dpip.base.errors import DpipError
 from dpip.base.files.cache_directory import MAX_LIFETIME
-from dpip.base.http.urls import REDIRECTS, index_root
+from dpip.base.http.urls import BY_REDIRECT, BY_UPSTREAM, REDIRECTS, index_root
 from dpip.features.guard.rules import short_line
 from dpip.features.watch.answers import (
     CHECK_LOCKED,
@@ -68,13 +68,25 @@ OFFLINE = "the node is offline"
 class _Round:
     """The pages of other indexes that a command has `requested` since a time, and those `due`.
 
-    With `confirms`, no page counts that is older than that time.
+    With `confirms`, no page counts that is older than that time. The command also decides whether
+    an index is believed that denies a name without a login: `doubts` has its answers so far.
+    `due`, `denied` and `open_pages` are those of `LockCheck`.
     """
 
     requested: dict[str, str]
     since: float
     confirms: bool
+    doubts: dict[str, str]
     due: list[list[str]] = field(default_factory=list)
+    denied: dict[str, list[str]] = field(default_factory=dict)
+    open_pages: dict[str, str] = field(default_factory=dict)
+
+    def doubt_about(self, root: str, name: str) -> str:
+        """Return why a denial without a login is not believed, or "". Raises _Unchecked."""
+        if root not in self.doubts:
+            self.denied.setdefault(root, []).append(name)
+            raise _Unchecked(f"{root} does not show the project without a login")
+        return self.doubts[root]
 
 
 class _Unchecked(Exception):
@@ -121,15 +133,26 @@ class WatchService(Service):
         return f"{self._guards.main.policy.version} {self._core.changes.count}"
 
     async def _check_all(
-        self, releases: list[Any], requested: dict[str, str], since: float, *, confirms: bool
+        self,
+        releases: list[Any],
+        requested: dict[str, str],
+        since: float,
+        doubts: dict[str, str],
+        *,
+        confirms: bool,
     ) -> LockCheck:
         # Until then, a name may be a private one of the team.
         await self._core.rule_checks.require()
         await self._guards.main.policy.wait_for_feeds()
-        this = _Round(requested, since, confirms)
+        this = _Round(requested, since, confirms, doubts)
         all_locked = msgspec.convert(releases, list[LockedRelease])
         checks = (self._check(locked, this) for locked in all_locked)
-        return {"findings": await asyncio.gather(*checks), "due": this.due}
+        return {
+            "findings": await asyncio.gather(*checks),
+            "due": this.due,
+            "denied": this.denied,
+            "open_pages": this.open_pages,
+        }
 
     async def _check(self, locked: LockedRelease, this: _Round) -> list[LockFinding]:
         try:
@@ -170,12 +193,12 @@ class WatchService(Service):
                 continue
             record = await self._answer_of(index, name, this)
             if record.absent:
-                self._judge_denial(search, root, has_login=index.has_login)
-                if record.http_status in REDIRECTS:
-                    self._follow_redirect(search, root, record.location)
+                await self._go_past(search, index, record, this)
                 findings = [await self._absence(locked, index.key, None)]
             else:
                 findings = await self._on_page(locked, await self._stored_page(index.key, name))
+                if not (index.has_login or _is_absence(findings)):
+                    this.open_pages[root] = name
                 if not (_is_absence(findings) and locked.searches_all):
                     return search.result(findings)
                 search.on_first_page = search.on_first_page or findings
@@ -191,15 +214,32 @@ class WatchService(Service):
             return await self._by_own_index(search, this)
         return search.result([absence_of(locked, None, ())])
 
-    def _judge_denial(self, search: _Search, root: str, *, has_login: bool) -> None:
-        """Judge the answer of an index that has denied the name, or has redirected it.
+    async def _go_past(
+        self, search: _Search, index: OtherIndex, denial: PageRecord, this: _Round
+    ) -> None:
+        """Let a search go on after an index has denied its name. Raises _Unchecked."""
+        root = index.key.removesuffix(UNVERIFIED)
+        if doubt := self._judge_denial(search, root, this, has_login=index.has_login):
+            # Another index counts only if it has the files that are pinned by hash.
+            was_listed = await asyncio.to_thread(self._has_listed, index.key, search.locked)
+            if was_listed or not search.locked.hashes:
+                raise _Unchecked(doubt)
+            search.doubt = doubt
+        if denial.http_status in REDIRECTS:
+            self._follow_redirect(search, root, denial.location)
 
-        Each such answer comes here before the next index is asked. To end the search, raise
-        _Unchecked.
+    def _judge_denial(self, search: _Search, root: str, this: _Round, *, has_login: bool) -> str:
+        """Return why an index that has denied or redirected the name lacks a proof, or "".
+
+        Each such answer comes here before the next index is asked. Raises _Unchecked.
         """
-        if has_login and not self._core.defaults.is_public_index(root):
-            # Nothing tells this answer from that to an expired login.
-            search.doubt = search.doubt or f"{root} does not show the project; {LOGIN_HINT}"
+        if self._core.defaults.is_public_index(root):
+            return ""
+        if not has_login:
+            return this.doubt_about(root, search.locked.name)
+        # Nothing tells this answer from that to an expired login.
+        search.doubt = search.doubt or f"{root} does not show the project; {LOGIN_HINT}"
+        return ""
 
     def _follow_redirect(self, search: _Search, root: str, location: str) -> None:
         """Add the index to which another sends the names that it lacks, as pypiserver does."""
@@ -273,21 +313,32 @@ class WatchService(Service):
             request = replace(request, confirmed_since=record.confirmed_at)
         elif this.confirms:
             request = replace(request, freshness=Freshness.RELOADED)
+        upstream = core.index.upstream
+        has_login = upstream.sharing.has_needed_credentials
         try:
             page = await ExtendedPages(core.pages, core.index.routes).get(request)
         except ProjectNotFound as error:
             if isinstance(error, ProjectExcluded) or core.settings.offline:
                 raise
-            if core.index.routes().source_of(locked.name) == DEFAULT_SOURCE:
-                upstream = core.index.upstream
-                has_login = upstream.sharing.has_needed_credentials
-                self._judge_denial(search, upstream.root, has_login=has_login)
+            if core.index.routes().source_of(locked.name) == DEFAULT_SOURCE and (
+                doubt := self._judge_denial(search, upstream.root, this, has_login=has_login)
+            ):
+                raise _Unchecked(search.doubt or doubt) from None
             return search.result([await self._absence(locked, OWN_INDEX, None)])
         if core.settings.offline:
             raise _Unchecked(OFFLINE)
         if page.is_stale or page.is_outage:
             raise _Unchecked(NO_ANSWER)
-        return search.result(await self._on_page(locked, page))
+        if page.answered_by == BY_REDIRECT and (
+            doubt := self._judge_denial(search, upstream.root, this, has_login=has_login)
+        ):
+            if not locked.hashes:
+                raise _Unchecked(doubt)
+            search.doubt = doubt
+        findings = await self._on_page(locked, page)
+        if page.answered_by == BY_UPSTREAM and not _is_absence(findings):
+            this.open_pages[upstream.root] = locked.name
+        return search.result(findings)
 
     async def _on_page(self, locked: LockedRelease, page: Page) -> list[LockFinding]:
         key = locked, page.index_url, page.content.version

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable
 
     from dpip.base.http.transport import Response, Transport
+    from dpip.resolver.errors import LoginNeeded
     from dpip.resolver.login_guard import LoginGuard
 
 
@@ -58,11 +59,11 @@ class IndexDenials:
 
     def lacks_login(self, index: str) -> bool:
         """Return whether an index must not be asked, because its login would not be sent."""
-        return not self._offline and self.guard.missing_login(index, self._transport) is not None
+        return self._missing_login(index) is not None
 
     def before_request(self, index: str, name: str) -> None:
         """Raise LoginNeeded if an index `lacks_login`. Else forget its last answer about a name."""
-        if not self._offline and (error := self.guard.missing_login(index, self._transport)):
+        if error := self._missing_login(index):
             raise error
         self._found.pop((index, name), None)
 
@@ -111,6 +112,10 @@ class IndexDenials:
         """Take note of a page that an index has sent itself, to a request without a login."""
         if self.needs_proof(index) and has_files():
             self.guard.note_page(_root(index), name, is_stored=is_stored)
+
+    def _missing_login(self, index: str) -> LoginNeeded | None:
+        credentials = self._transport.credentials
+        return None if self._offline else self.guard.missing_login(index, credentials)
 
     def _is_open_page(self, index: str, name: str, response: Response) -> bool:
         """Return whether a page has come from an index itself, without a login or a redirect."""

@@ -92,7 +92,7 @@ class FindLinks:
         if self._config.offline and not self._transport.only_cached:
             raise NotOffline(f"{without_credentials(url)} is not in the cache, and dpip is offline")
         guard = None if self._config.offline else self._config.login_guard
-        if guard and (error := guard.missing_login(url, self._transport)):
+        if guard and (error := guard.missing_login(url, self._transport.credentials)):
             raise error
         accepted = {"Accept": "text/html", "Accept-Encoding": "gzip"}
         if self._config.refresh:

@@ -1,0 +1,101 @@
+"""Has the node check releases, and does for it what only a command can: use the user's logins."""
+
+from __future__ import annotations
+
+import time
+from functools import cached_property
+from typing import TYPE_CHECKING
+
+from dpip.base.errors import DpipError
+from dpip.client.node.link import NodeLink
+from dpip.client.proxy.own_commands import HomeNode
+from dpip.features.watch.answers import CHECK_LOCKED
+from dpip.features.watch.findings import finding
+from dpip.features.watch.logins import doubts_about
+from dpip.features.watch.other_indexes import request_pages
+from dpip.store.catalog.file_records import UNVERIFIED
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from dpip.features.watch.answers import LockedRelease, LockFinding
+    from dpip.ipc.admin import Admin
+    from dpip.settings import Settings
+
+BATCH = 32
+"""Releases in one request to the node, which must answer within a minute."""
+
+
+class ReleaseCheck:
+    """One check of some releases.
+
+    `logins` has the URLs with credentials, by the roots of indexes. With `confirms`, the indexes
+    are asked even for pages that are fresh.
+    """
+
+    def __init__(
+        self, admin: Admin, logins: Mapping[str, str], config: Settings, *, confirms: bool
+    ) -> None:
+        self._admin = admin
+        self._logins = logins
+        self._config = config
+        self._confirms = confirms
+        self._since = time.time()
+        self._requested: dict[str, str] = {}
+        self._doubts: dict[str, str] = {}
+        self._denied: dict[str, list[str]] = {}
+        self._open_pages: dict[str, str] = {}
+
+    def findings_of(
+        self, releases: Sequence[LockedRelease]
+    ) -> dict[LockedRelease, list[LockFinding]]:
+        """Return the findings of each release. Raises DpipError if the node answers for none."""
+        findings: dict[LockedRelease, list[LockFinding]] = {}
+        waiting = releases
+        try:
+            while waiting:
+                for start in range(0, len(waiting), BATCH):
+                    batch = waiting[start : start + BATCH]
+                    findings.update(zip(batch, self._check_batch(batch), strict=True))
+                # Only now, because the page of any release may prove that an index needs no login.
+                names = self._decide_denials()
+                waiting = [release for release in releases if release.name in names]
+        except DpipError as error:
+            if not findings:
+                raise
+            # What was found before must not be lost.
+            for release in releases:
+                findings.setdefault(release, [finding("unchecked", release, error.message)])
+        return findings
+
+    @cached_property
+    def _node(self) -> HomeNode:
+        return HomeNode(self._config, NodeLink(self._config, self._admin.node))
+
+    def _check_batch(self, releases: Sequence[LockedRelease]) -> list[list[LockFinding]]:
+        """Return the findings of each release, and request the pages that the node needs."""
+        while True:
+            answer = self._admin.post(
+                CHECK_LOCKED,
+                releases=releases,
+                requested=self._requested,
+                since=self._since,
+                doubts=self._doubts,
+                confirms=self._confirms,
+            )
+            self._open_pages |= answer["open_pages"]
+            for root, denied in answer["denied"].items():
+                self._denied.setdefault(root, []).extend(denied)
+            if not answer["due"]:
+                return answer["findings"]
+            for index in {index for index, _ in answer["due"]}:
+                names = {name for of_index, name in answer["due"] if of_index == index}
+                login = self._logins.get(index.removesuffix(UNVERIFIED), "")
+                self._requested |= request_pages(self._node, index, names, login)
+
+    def _decide_denials(self) -> set[str]:
+        """Decide on the indexes that have denied names without a login, and return those names."""
+        denied, self._denied = self._denied, {}
+        if denied:
+            self._doubts |= doubts_about(denied, self._open_pages, self._logins, self._node)
+        return {name for names in denied.values() for name in names}
