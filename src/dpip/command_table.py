@@ -91,7 +91,10 @@ COMMANDS: dict[str, tuple[str, str]] = {
         "features.guard.commands.block",
         "Exempt a release from the cooldown for a while",
     ),
-    "rules dismiss": ("features.guard.commands.reports", "Stop showing the alarms about a package"),
+    "rules dismiss": (
+        "features.guard.commands.reports",
+        "End the alarms and downloads of a package",
+    ),
     "rules explain": (
         "features.guard.commands.reports",
         "Show why a release is served or not, and its alarms",

@@ -13,7 +13,7 @@ from tests.lib.waiting import until
 from tests.lib.wheels import wheel
 
 GUIDE = (MANUAL / "incidents.md").read_text("utf-8")
-BLOCK, WHO_HAS, OUTDATED, UNDO = STEP.findall(GUIDE)
+BLOCK, WHO_HAS, OUTDATED, DISMISS, UNDO = STEP.findall(GUIDE)
 COMMANDS = dict(re.findall(r"(?m)^\| (uv|poetry|pip) \| .*?`(.*?)`", GUIDE))
 ALL_GONE = re.findall(r"Still installed at 0.*", GUIDE)[0]
 PROJECT = """\
@@ -69,6 +69,9 @@ def bad_release(
     carol.write({"requirements.txt": "desk==1.0\nlamp==1.0\n"})
     carol.run(COMMANDS["pip"])
 
+    # Her plain pip may have filled other environments too.
+    assert _states(server) == ["downloaded", "gone", "gone"]
+    carol.run(DISMISS[0])
     assert ALL_GONE in server.run(WHO_HAS[0])
     for member, python in zip(members, (".venv/bin/", "poetry run ", ".venv/bin/"), strict=True):
         assert member.run(f"{python}python {VERSION}") == "1.0\n"
@@ -79,9 +82,39 @@ def bad_release(
     assert "lamp 2.0 is released (locked: 1.0)" in alice.run(OUTDATED[0])
 
 
-def _in_new_project(machine: Machine) -> Machine:
-    (machine.home / "shop").mkdir()
-    return replace(machine, project=machine.home / "shop")
+def forgotten_copies(index: PublicIndex, server: Machine, erin: Machine, runner: Machine) -> None:
+    """Do the same for a member with plain uv in two projects, and for a machine without dpip.
+
+    `runner` has the URL of the server's index, with a token, in TEAM_INDEX.
+    """
+    index.add("desk", wheel("desk", "1.0", requires=["lamp"]))
+    index.add("lamp", wheel("lamp", "1.0"), wheel("lamp", "2.0"))
+    shop, blog = _in_new_project(erin), _in_new_project(erin, "blog")
+    for project in (shop, blog):
+        project.write({"pyproject.toml": PROJECT})
+        project.run("uv sync")
+    runner.run("uv pip install --target kept --default-index $TEAM_INDEX lamp")
+    server.run(BLOCK[0])
+    until(lambda: _alarms(erin) == _alarms(server) == ["blocked-served"])
+    assert "Still installed at 0, only seen as a download at 2," in server.run(WHO_HAS[0])
+
+    shop.run(OUTDATED[0], fails=True)
+    shop.run(COMMANDS["uv"])
+    assert blog.run(f".venv/bin/python {VERSION}") == "2.0\n"
+    assert (_states(server), _alarms(erin)) == (["downloaded"], ["blocked-served"])
+
+    blog.write({"uv.lock": (shop.project / "uv.lock").read_text()})
+    blog.run("uv sync --locked")
+    erin.run(DISMISS[0])
+    assert "only seen as a download at 1, gone at 0, dismissed at 1," in server.run(WHO_HAS[0])
+    server.run(DISMISS[0])
+    assert ALL_GONE.partition(" gone at")[0] in server.run(WHO_HAS[0])
+    assert _alarms(erin) == _alarms(server) == []
+
+
+def _in_new_project(machine: Machine, name: str = "shop") -> Machine:
+    (machine.home / name).mkdir()
+    return replace(machine, project=machine.home / name)
 
 
 def _follow(machine: Machine, commands: str, shown: str, *, fails: bool = False) -> None:

@@ -222,6 +222,8 @@ def test_downloads_from_a_lost_server_are_remembered(team: PostgresTeam) -> None
     assert (copy["release"], copy["kind"]) == ("lamp==2.0", "downloaded")
     assert team.json("two", "rules", "who-has", "lamp==1.0")["copies"] == []
     assert team.json("two", "rules", "who-has", "machine")["copies"] == [], "a word of the client"
+    team.run("two", "rules", "dismiss", "lamp==2.0")
+    assert team.json("two", "rules", "who-has", "lamp")["nodes"][0]["state"] == "dismissed"
 
 
 def test_rules_from_before_a_change_get_no_serial(team: PostgresTeam) -> None:

@@ -15,8 +15,14 @@ from tests.lib.programs import require
 from tests.lib.waiting import until
 from tests.lib.wheels import wheel
 
-from dpip.features.guard.policy.store import _INSTALLS, GuardHistory
-from dpip.home import Home
+from dpip.features.guard.policy.store import (
+    _HISTORY,
+    _INSTALLS,
+    _LATEST_TIMES,
+    Download,
+    GuardHistory,
+)
+from dpip.home import Home, prepare
 
 pytestmark = pytest.mark.process
 BAD = wheel("lamp", "2.0")
@@ -71,6 +77,58 @@ def test_a_project_that_has_moved_is_not_taken_for_repaired(user: Machine) -> No
     assert state(user, "lamp==1.0") == "installed"
     (user.project / "shop").rename(user.home / "shop-old")
     assert (state(user, "lamp==1.0"), alarms(user)) == ("downloaded", ["blocked-served"])
+    assert str(user.project.resolve() / "shop") in user.dpip("rules", "dismiss", "lamp==1.0").stdout
+    assert (state(user, "lamp==1.0"), alarms(user)) == ("dismissed", [])
+
+
+@pytest.mark.parametrize(
+    "install",
+    [("install",), ("install", "--use-pip"), ("run", "--", "uv", "pip", "install")],
+    ids=["fast path", "pip", "uv"],
+)
+def test_the_download_of_a_recorded_install_is_not_listed_even_without_rules(
+    machine: Machine, index: FixtureIndex, install: tuple[str, ...]
+) -> None:
+    index.add("lamp", wheel("lamp", "1.0"), BAD)
+    install = tuple(str(require("uv")) if word == "uv" else word for word in install)
+    machine.dpip(*install, "lamp", UV_DEFAULT_INDEX=index.url)
+    machine.dpip(*install, "lamp==1.0", UV_DEFAULT_INDEX=index.url)
+    copies = machine.json("rules", "who-has", "lamp==2.0")["copies"]
+    assert sorted(copy["kind"] for copy in copies) == ["removed", "stored"]
+
+
+@pytest.mark.parametrize("is_first", [True, False], ids=["before", "beside"])
+def test_an_install_does_not_explain_another_download(
+    machine: Machine, index: FixtureIndex, is_first: bool
+) -> None:
+    index.add("lamp", wheel("lamp", "1.0"), BAD)
+    commands = [("install", "lamp"), ("download", "lamp", "-d", "elsewhere")]
+    for command in reversed(commands) if is_first else commands:
+        machine.dpip(*command)
+    machine.dpip("install", "lamp==1.0")
+    assert state(machine) == "downloaded"
+
+
+def test_a_dismissal_hides_neither_an_install_nor_a_later_download(user: Machine) -> None:
+    user.dpip("download", "lamp==2.0", "-d", "first")
+    user.dpip("rules", "dismiss", "lamp==2.0")
+    assert state(user) == "installed"
+    user.dpip("install", "lamp==1.0")
+    assert state(user) == "dismissed"
+    user.dpip("rules", "dismiss", "lamp==2.0", code=2)
+    user.dpip("download", "lamp==2.0", "-d", "second")
+    assert state(user) == "downloaded"
+
+
+@pytest.mark.parametrize("argument", ["lamp", "--all"])
+def test_ending_an_alarm_dismisses_only_its_release(user: Machine, argument: str) -> None:
+    user.dpip("download", "lamp==1.0", "-d", "elsewhere")
+    user.dpip("download", "lamp==2.0", "-d", "elsewhere")
+    user.dpip("block", "lamp==1.0", "--why", "steals")
+    user.dpip("rules", "dismiss", argument)
+    copies = user.json("rules", "who-has", "lamp")["copies"]
+    kinds = {(copy["release"], copy["kind"]) for copy in copies}
+    assert {("lamp==1.0", "dismissed"), ("lamp==2.0", "downloaded")} <= kinds
 
 
 def test_the_alarm_returns_with_its_environment(user: Machine) -> None:
@@ -116,18 +174,19 @@ def test_the_folder_of_poetry_is_searched_although_dpip_was_never_used_there(
     assert state(machine) == "installed"
 
 
-@pytest.mark.parametrize("version", [1, 2])
-def test_a_history_of_an_earlier_format_keeps_its_downloads(tmp_path: Path, version: int) -> None:
-    with closing(GuardHistory(tmp_path)) as history:
-        history.add(["lamp"], {("key", "alice"): 1.0})
+@pytest.mark.parametrize("version", [1, 2, 3])
+def test_a_history_of_an_earlier_format_keeps_all(tmp_path: Path, version: int) -> None:
+    rows = "INSERT INTO requests VALUES ('lamp', 0); INSERT INTO downloads VALUES ('key', 'al', 1);"
+    install = "INSERT INTO installs VALUES ('lamp', '2.0', '/shop', 1);"
+    steps = [_HISTORY + rows, _INSTALLS + install, _LATEST_TIMES]
+    prepare(tmp_path)
+    Home(tmp_path).download_history.parent.mkdir(exist_ok=True)
     with closing(sqlite3.connect(Home(tmp_path).download_history)) as database:
-        database.executescript(
-            "CREATE TABLE old AS SELECT key, client, since FROM downloads; DROP TABLE downloads;"
-            "CREATE TABLE downloads (key, client, since, UNIQUE (key, client));"
-            "INSERT INTO downloads SELECT * FROM old; DROP TABLE old; DROP TABLE installs;"
-            f"{_INSTALLS if version == 2 else ''} PRAGMA user_version={version}"
-        )
+        database.executescript(f"{''.join(steps[:version])} PRAGMA user_version={version}")
     with closing(GuardHistory(tmp_path)) as history:
-        history.add([], {("key", "alice"): 2.0})
-        assert history.downloads(["key"]) == [("key", "alice", 1.0, 2.0)]
-        assert history.installs("lamp") == []
+        assert history.downloads(["key"]) == [("key", "al", "", 1.0, False)]
+        history.add([], {Download("key", "al"): 2.0})
+        history.dismiss_copies([Download("key", "al")], [])
+        assert history.downloads(["key"]) == [("key", "al", "", 1.0, True)]
+        assert history.installs("lamp") == ([("2.0", "/shop", 1.0, False)] if version > 1 else [])
+        assert history.requested_among(["lamp", "desk"]) == {"lamp"}

@@ -16,9 +16,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from dpip.base.errors import UsageError
 from dpip.features.guard.alarms import already_served
-from dpip.features.guard.inventory import remaining
 from dpip.features.guard.rules import DAY, NoticeKind, Subject
 from dpip.simple.names import version_in
 from dpip.simple.routing import project_of
@@ -67,7 +65,7 @@ class AlarmMonitor:
         """
         downloaded = self._downloaded_from_own_index(activity)
         requested = {*downloaded, *self._downloaded_from_elsewhere(), *activity.requests}
-        self._inventory.save(requested, activity.downloads)
+        self._inventory.save(requested, activity)
 
         self._due |= requested - self._reviewed
         self._note_changed_pages()
@@ -108,36 +106,23 @@ class AlarmMonitor:
         """Return the current alarms, newest first."""
         return self._history.alarms(time.time() - ALARM_AGE)
 
-    def dismiss(self, subjects: Sequence[Subject]) -> list[Notice]:
-        """Dismiss the alarms about subjects, or all without any, and return them.
-
-        Raises UsageError, and dismisses none, if a subject has no alarm.
-        """
-        current = self.alarms()
-        dismissed = []
-        if not subjects:
-            dismissed = current
-        for subject in subjects:
-            about = [a for a in current if a.project == subject.name and subject.covers(a.version)]
-            if not about:
-                raise UsageError(f"there is no alarm about {subject}", hint="see `dpip status`")
-            dismissed += [alarm for alarm in about if alarm not in dismissed]
-        self._history.dismiss(dismissed)
-        for alarm in dismissed:
+    def dismiss(self, alarms: Sequence[Notice]) -> None:
+        """Stop showing alarms."""
+        self._history.dismiss(alarms)
+        for alarm in alarms:
             log.warning("alarm dismissed: %s", alarm.message)
-        return dismissed
 
     # Which projects are due
 
     def _downloaded_from_own_index(self, activity: ClientActivity) -> set[str]:
         """Return the projects of such downloads, and remember all other downloads for later."""
         projects: set[str] = set()
-        for (key, _), since in activity.downloads.items():
-            files = self._guard.catalog.files_with_key(key)
+        for download, since in activity.downloads.items():
+            files = self._guard.catalog.files_with_key(download.key)
             if files:
                 projects.update(project_of(file.project) for file in files)
             else:
-                self._arriving[key] = since
+                self._arriving[download.key] = since
         return projects
 
     def _downloaded_from_elsewhere(self) -> set[str]:
@@ -213,9 +198,9 @@ class AlarmMonitor:
             yield already_served(kind, block, list(dict.fromkeys(found)))
 
     def _blocked_copies(self, guard: Guard, name: str) -> Iterator[tuple[Holding, Notice]]:
-        """Yield this machine's copies, outside the store, of what somebody has blocked by hand.
+        """Yield the installed and the untraced copies of what somebody has blocked by hand.
 
-        Those of other machines raise no alarm on a server: whoever has made the block knows of it.
+        The download of a member's node raises no alarm on the server, but on that member.
         """
         rules = replace(guard.rules(name), malicious=(), quarantine=None)
         subjects = [entry.subject for entry in rules.rule_entries]
@@ -223,8 +208,9 @@ class AlarmMonitor:
             hashes = [file.sha256 for file in guard.known_files(name)]
             subjects += [Subject(sha256=sha256) for sha256 in hashes if sha256 in rules.hashes]
         for subject in subjects:
-            for copy in remaining(self._inventory.copies(guard, subject)):
-                if block := rules.block(copy.version, sha256=subject.sha256):
+            for copy in self._inventory.copies(guard, subject):
+                counts = copy.kind == "installed" or (copy.is_untraced and not copy.member)
+                if counts and (block := rules.block(copy.version, sha256=subject.sha256)):
                     yield copy, block
 
     def _malicious_copies(self, guard: Guard, name: str) -> Iterator[tuple[Holding, Notice]]:

@@ -12,12 +12,9 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
 
-ALARMS = (
-    NoticeKind.MALWARE_SERVED,
-    NoticeKind.BLOCKED_SERVED,
-    NoticeKind.AGE_UNKNOWN,
-    NoticeKind.VANISHED,
-)
+SERVED = (NoticeKind.MALWARE_SERVED, NoticeKind.BLOCKED_SERVED)
+"""The alarms about copies outside the store."""
+ALARMS = (*SERVED, NoticeKind.AGE_UNKNOWN, NoticeKind.VANISHED)
 MAX_HOLDERS = 5
 
 

@@ -104,9 +104,9 @@ class HoldingJson(TypedDict):
     url: str
 
 
-NodeState = Literal["installed", "downloaded", "gone", "stored"]
-"""A release is still installed; was downloaded into an unknown place; has been removed from all
-known environments; or is only in the node's store, from which other machines may have got it."""
+NodeState = Literal["installed", "downloaded", "dismissed", "gone", "stored"]
+"""A release is still installed; went into an environment that dpip cannot read; did so, but a
+person has dealt with that; has left all known environments; or is only in the node's store."""
 
 
 class HolderJson(TypedDict):
@@ -127,9 +127,16 @@ class TeamHoldings(TypedDict):
     unanswered: dict[str, str]
 
 
+class Dismissal(TypedDict):
+    """What `dpip rules dismiss` has dismissed."""
+
+    alarms: list[NoticeJson]
+    copies: list[HoldingJson]
+
+
 GUARD_STATUS: AdminQuery[GuardStatus] = AdminQuery("guard_status")
 EXPLAIN: AdminQuery[RulesExplanation] = AdminQuery("explain")
 PRIVATE_SUBJECTS: AdminCommand[list[str]] = RepeatableCommand("private_subjects")
-DISMISS_ALARMS: AdminCommand[list[NoticeJson]] = AdminCommand("dismiss_alarms")
+# `features/team/` answers these two, because it asks the members.
 WHO_HAS: AdminQuery[TeamHoldings] = AdminQuery("who_has")
-"""`features/team/` answers this, because it asks the members."""
+DISMISS: AdminCommand[Dismissal] = AdminCommand("dismiss")

@@ -16,12 +16,12 @@ from packaging.utils import parse_wheel_filename
 from dpip.base.errors import DpipError
 from dpip.base.http.addresses import is_loopback
 from dpip.features.guard.copies.environments import installations, is_unreadable, known_environments
-from dpip.features.guard.policy.store import GuardHistory
+from dpip.features.guard.policy.store import Download, GuardHistory, Install
 from dpip.features.guard.rules import Subject
 from dpip.simple.names import version_in
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable, Iterator, Mapping
+    from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 
     from dpip.features.guard.answers import (
         HoldingJson,
@@ -29,18 +29,18 @@ if TYPE_CHECKING:
     )
     from dpip.features.guard.copies.copies import Copy
     from dpip.features.guard.policy.catalogs import GuardsByIndex
-    from dpip.features.guard.policy.policy import Guard
+    from dpip.features.guard.policy.policy import ClientActivity, Guard
     from dpip.settings import Settings
-
-_CLOCK_SLACK = 0.1
-"""Seconds by which the time of a folder may lag behind the clock."""
 
 
 class Holding(msgspec.Struct, frozen=True):
     """A copy of a release.
 
     `kind` is "stored" (`where` is a file name), "installed" (a folder), "removed" (a folder
-    that had it) or "downloaded" (the address of a client, after the name of its token).
+    that had it), "missing" (a folder that had it, and that may have moved), "downloaded" (the
+    address of a client, after the name of its token), "passed-on" (the same, for a member that
+    says itself where the file went) or "dismissed" (a download or a missing folder that a person
+    has dealt with).
     """
 
     node: str
@@ -49,8 +49,13 @@ class Holding(msgspec.Struct, frozen=True):
     kind: str
     where: str
     since: float
-    latest: float = 0.0
-    """When it was last downloaded, or last installed before its removal; 0 if that is not known."""
+    member: str = ""
+    """For a download by the node of a member, the name of its machine."""
+
+    @property
+    def project(self) -> str:
+        """The name in `release`."""
+        return self.release.partition("==")[0]
 
     @property
     def version(self) -> str:
@@ -58,18 +63,22 @@ class Holding(msgspec.Struct, frozen=True):
         return self.release.partition("==")[2]
 
     @property
-    def is_own_download(self) -> bool:
-        """Whether a program on the node's own machine has downloaded it."""
-        return self.kind == "downloaded" and is_loopback(self.where)
+    def is_untraced(self) -> bool:
+        """Whether it may be in an environment that dpip cannot read, until that is dismissed."""
+        return self.kind in {"downloaded", "missing"}
 
     @property
     def place(self) -> str:
         """Who has a copy outside the store, as in "downloaded by alice at 10.0.0.7"."""
+        if self.kind == "installed":
+            return f"installed in {self.where}"
         if self.kind == "removed":
             return f"installed in {self.where} (since removed)"
-        if self.kind != "downloaded":
-            return f"{self.kind} in {self.where}"
-        if self.is_own_download:
+        if self.kind == "missing":
+            return f"installed in {self.where} (since moved or deleted)"
+        if self.kind == "dismissed":
+            return f"seen at {self.where} (dismissed)"
+        if is_loopback(self.where):
             return f"downloaded by {self.where} (this machine)"
         return f"downloaded by {self.where}"
 
@@ -86,40 +95,29 @@ class Holding(msgspec.Struct, frozen=True):
         }
 
 
-def remaining(copies: Iterable[Holding]) -> list[Holding]:
-    """Return those copies of one node that its own machine may still have outside the store.
-
-    A download counts until an environment that has got its release since then lacks it.
-    """
-    copies = list(copies)
-    removed = [copy for copy in copies if copy.kind == "removed"]
-
-    def is_accounted_for(download: Holding) -> bool:
-        installs = (copy.latest for copy in removed if copy.release == download.release)
-        return any(download.latest <= installed_at + _CLOCK_SLACK for installed_at in installs)
-
-    return [
-        copy
-        for copy in copies
-        if copy.kind == "installed" or (copy.is_own_download and not is_accounted_for(copy))
-    ]
-
-
 def state_of(copies: Collection[Holding]) -> NodeState:
-    """Return how far the machine of a node with some copies is from being rid of them."""
-    if left := remaining(copies):
-        return "installed" if any(copy.kind == "installed" for copy in left) else "downloaded"
-    return "gone" if any(copy.kind == "removed" for copy in copies) else "stored"
+    """Return how far a node with some copies, and its clients, are from being rid of them."""
+    kinds = {copy.kind for copy in copies}
+    if "installed" in kinds:
+        return "installed"
+    if any(copy.is_untraced for copy in copies):
+        return "downloaded"
+    if "dismissed" in kinds:
+        return "dismissed"
+    return "gone" if "removed" in kinds else "stored"
 
 
 class SharedDownloads(Protocol):
     """The downloads from all servers of a team that has several."""
 
-    def add(self, downloads: Mapping[tuple[str, str], float]) -> None:
-        """Store the times of downloads by (file key, client)."""
+    def add(self, downloads: Mapping[Download, float]) -> None:
+        """Store downloads with their times."""
 
-    def of(self, wanted: Subject) -> list[tuple[Subject, str, float]]:
-        """Return release, client and time of each download."""
+    def of(self, wanted: Subject) -> list[tuple[Subject, Download, float, bool]]:
+        """Return each download with its release, its time, and whether it is dismissed."""
+
+    def dismiss(self, downloads: Mapping[Download, float]) -> None:
+        """Mark downloads that `of` has returned with these times."""
 
 
 class Inventory:
@@ -133,19 +131,22 @@ class Inventory:
         self._of_team = of_team
         self.history = GuardHistory(settings.home)
 
-    def save(self, requests: Collection[str], downloads: Mapping[tuple[str, str], float]) -> None:
-        """Store the requested projects, and the times of downloads by (file key, client)."""
+    def save(self, requests: Collection[str], activity: ClientActivity) -> None:
+        """Store the requested projects, the downloads, and what commands have made of theirs."""
         if self._of_team is not None:
-            self._of_team.add(downloads)
-        if requests or downloads:
-            self.history.add(requests, downloads)
+            # Only this machine learns where the downloads of its own commands went.
+            downloads = activity.downloads.items()
+            self._of_team.add({download: at for download, at in downloads if not download.command})
+        if requests or activity.downloads:
+            self.history.add(requests, activity.downloads)
+        for ended in activity.ended_commands:
+            self.history.end_command(ended)
 
-    def note_installed(self, copies: Iterable[Copy], *, are_new: bool) -> None:
+    def note_installed(self, copies: Iterable[Copy]) -> None:
         """Remember what a command has found installed, so that its removal will show."""
-        now = time.time()
         # Archives have no tags.
-        rows = [(copy.project, copy.version, copy.place, now) for copy in copies if copy.tags]
-        self.history.add_installs(rows, is_exact=are_new)
+        installs = [Install(copy.project, copy.version, copy.place) for copy in copies if copy.tags]
+        self.history.add_installs(dict.fromkeys(installs, time.time()))
 
     def who_has(self, subject: Subject) -> list[Holding]:
         """Return the copies in this home, in its environments, and at its clients."""
@@ -153,11 +154,36 @@ class Inventory:
         for guard in self._guards.all():
             copies += self.copies(guard, subject)
         if self._of_team is not None:
-            known = {(copy.release, copy.where) for copy in copies}
-            for release, client, since in self._of_team.of(subject):
-                if (str(release), client) not in known:
-                    copies.append(self._holding(release, "downloaded", client, since))
+            known = {_identity(copy) for copy in copies}
+            counted = {_identity(copy) for copy in copies if copy.is_untraced}
+            for release, download, since, is_dismissed in self._of_team.of(subject):
+                kind = "dismissed" if is_dismissed else "downloaded"
+                copy = self._holding(release, kind, download.client, since, download.member)
+                # What was dismissed here may have been downloaded again, from another server.
+                if _identity(copy) not in (known if is_dismissed else counted):
+                    copies.append(copy)
         return list(dict.fromkeys(copies))
+
+    def dismiss(self, subject: Subject, copies: Sequence[Holding]) -> None:
+        """Record that a person has dealt with some of the untraced copies of a subject."""
+        wanted = set(map(_identity, copies))
+        downloads = []
+        for guard in self._guards.all():
+            name, files = guard.files_of(subject)
+            releases = {file.key: Subject(name, version_in(file.filename, name)) for file in files}
+            for key, client, member, _, _ in self.history.downloads(releases):
+                if (str(releases[key]), client, member) in wanted:
+                    downloads.append(Download(key, client, member))
+        missing = [copy for copy in copies if copy.kind == "missing"]
+        installs = [Install(copy.project, copy.version, copy.where) for copy in missing]
+        self.history.dismiss_copies(downloads, installs)
+        if self._of_team is not None:
+            shared = {
+                download: since
+                for release, download, since, _ in self._of_team.of(subject)
+                if (str(release), download.client, download.member) in wanted
+            }
+            self._of_team.dismiss(shared)
 
     def copies(self, guard: Guard, subject: Subject) -> Iterator[Holding]:
         """Yield the copies that this node has seen itself, of the files of one guard's index."""
@@ -172,8 +198,9 @@ class Inventory:
         folders = known_environments(self._settings.home) | {Path(row[1]) for row in earlier}
         current = list(installations(sorted(folders), name))
         with contextlib.suppress(DpipError):  # On a full disk, the copies still have to be found.
-            rows = [(name, version, folder, since) for folder, version, since, _ in current]
-            self.history.add_installs(rows, is_exact=True)
+            self.history.add_installs(
+                {Install(name, version, folder): since for folder, version, since, _ in current}
+            )
         for folder, version, since, info in current:
             is_copy = subject.covers(version)
             if subject.sha256:
@@ -189,22 +216,33 @@ class Inventory:
 
         present = {(version, folder) for folder, version, _, _ in current}
         subjects = list(releases.values()) if subject.sha256 else [subject]
-        for version, folder, since, latest in earlier:
-            is_missing = (version, folder) not in present
-            # Without its parent, an environment may have moved, or its disk may be unplugged.
-            is_in_reach = os.path.lexists(Path(folder).parent)
-            if is_missing and is_in_reach and any(x.covers(version) for x in subjects):
-                kind = "installed" if is_unreadable(folder) else "removed"
-                yield self._holding(Subject(name, version), kind, folder, since, latest)
+        for version, folder, since, is_dismissed in earlier:
+            is_covered = any(release.covers(version) for release in subjects)
+            if is_covered and (version, folder) not in present:
+                kind = _kind_of_absent_copy(folder, is_dismissed=is_dismissed)
+                yield self._holding(Subject(name, version), kind, folder, since)
 
-        for key, client, since, latest in self.history.downloads(releases):
-            yield self._holding(releases[key], "downloaded", client, since, latest)
+        for key, client, member, since, is_dismissed in self.history.downloads(releases):
+            kind = "dismissed" if is_dismissed else "downloaded"
+            yield self._holding(releases[key], kind, client, since, member)
 
     def _holding(
-        self, release: Subject, kind: str, where: str, since: float, latest: float = 0.0
+        self, release: Subject, kind: str, where: str, since: float, member: str = ""
     ) -> Holding:
         node, machine = self._settings.name, socket.gethostname()
-        return Holding(node, machine, str(release), kind, where, since, latest)
+        return Holding(node, machine, str(release), kind, where, since, member)
+
+
+def _identity(copy: Holding) -> tuple[str, str, str]:
+    return copy.release, copy.where, copy.member
+
+
+def _kind_of_absent_copy(folder: str, *, is_dismissed: bool) -> str:
+    """Return the `kind` of a copy that was once in an environment, and is not found there now."""
+    # Without its parent, an environment may have moved, or its disk may be unplugged.
+    if not os.path.lexists(Path(folder).parent):
+        return "dismissed" if is_dismissed else "missing"
+    return "installed" if is_unreadable(folder) else "removed"
 
 
 def _may_be_from(info: Path, filename: str) -> bool:

@@ -13,20 +13,19 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from prometheus_client.core import GaugeMetricFamily
 
-from dpip.base.errors import DpipError, ErrorJson
+from dpip.base.errors import DpipError, ErrorJson, UsageError
 from dpip.base.files.cache_directory import state
 from dpip.base.system.clock import is_recent
 from dpip.base.system.processes import start_time
 from dpip.features.guard.alarm_monitor import AlarmMonitor
-from dpip.features.guard.alarms import ALARMS
+from dpip.features.guard.alarms import ALARMS, SERVED
 from dpip.features.guard.answers import (
-    DISMISS_ALARMS,
     EXPLAIN,
     GUARD_STATUS,
     PRIVATE_SUBJECTS,
+    Dismissal,
     GuardStatus,
     InstallWarnings,
-    NoticeJson,
     RulesExplanation,
     notice_json,
 )
@@ -38,7 +37,7 @@ from dpip.features.guard.copies.copies import (
     Copy,
 )
 from dpip.features.guard.copies.judge import RulesJudge
-from dpip.features.guard.copies.tool_runs import SET_LOCKED_HASHES, WARNINGS
+from dpip.features.guard.copies.tool_runs import END_COMMAND, SET_LOCKED_HASHES, WARNINGS
 from dpip.features.guard.copies.uv_sweeper import UvSweeper
 from dpip.features.guard.explanation import explain, pages_to_explain
 from dpip.features.guard.feeds.advisories import NoOsvData
@@ -46,8 +45,8 @@ from dpip.features.guard.feeds.feeds import local_place
 from dpip.features.guard.feeds.overdue import MAX_FEED_AGE, restart_after_sleep
 from dpip.features.guard.inventory import Holding, Inventory
 from dpip.features.guard.policy.events import SignedRuleEvents
-from dpip.features.guard.policy.policy import ClientActivity
-from dpip.features.guard.policy.store import add_rulings
+from dpip.features.guard.policy.policy import MAX_REMEMBERED, ClientActivity
+from dpip.features.guard.policy.store import EndedCommand, Install, add_rulings
 from dpip.features.guard.rules import (
     ANOTHER_VERSION,
     WITHHELD,
@@ -68,6 +67,8 @@ from dpip.store.catalog.file_records import PUBLIC_URLS
 from koinode.errors import UnreadableState
 
 if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
     from prometheus_client import Metric
 
     from dpip.features.guard.copies.copies import Judgement, Suspects
@@ -128,7 +129,7 @@ class GuardService(Service, Explainer):
             SUSPECTS.handled_by(self._suspects),
             FORBIDDEN_COPIES.handled_by(self._forbidden_copies),
             EXAMINE_COPIES.handled_by(self._examine_copies),
-            DISMISS_ALARMS.handled_by(self._dismiss_alarms),
+            END_COMMAND.handled_by(self._end_command),
             SET_LOCKED_HASHES.handled_by(self._set_locked_hashes),
             # Also on a member, a block holds for plain uv when `dpip block` returns.
             core.changes.operation(add_rulings, lambda _: self._sweeper.sweep_if_due()),
@@ -198,9 +199,9 @@ class GuardService(Service, Explainer):
 
     def _close(self) -> None:
         activity = self.guard.activity
-        if activity.requests or activity.downloads:
+        if activity.requests or activity.downloads or activity.ended_commands:
             with contextlib.suppress(DpipError):
-                self.inventory.save(activity.requests, activity.downloads)
+                self.inventory.save(activity.requests, activity)
         self.inventory.history.close()
 
     async def _set_locked_hashes(self, pid: int, hashes: list[str]) -> None:
@@ -263,6 +264,7 @@ class GuardService(Service, Explainer):
                 newer = self.guard.activity
                 newer.requests.update(activity.requests)
                 newer.downloads = activity.downloads | newer.downloads
+                newer.ended_commands[:0] = activity.ended_commands[-MAX_REMEMBERED:]
                 raise
 
     async def holdings(self, subject: Subject) -> list[Holding]:
@@ -303,11 +305,55 @@ class GuardService(Service, Explainer):
         await self._sweeper.sweep_for_withdrawals()
         return await asyncio.to_thread(explain, self.guards, wanted, pages)
 
-    async def _dismiss_alarms(self, subjects: list[str]) -> list[NoticeJson]:
-        """Dismiss the alarms about subjects, or all without any. Raises UsageError."""
-        parsed = list(map(Subject.parse, subjects))
-        dismissed = await asyncio.to_thread(self.alarm_monitor.dismiss, parsed)
-        return list(map(notice_json, dismissed))
+    async def dismiss(
+        self, subjects: list[Subject], holdings: Callable[[Subject], Awaitable[list[Holding]]]
+    ) -> Dismissal:
+        """Dismiss the alarms and untraced copies of subjects; without any, those of all alarms.
+
+        `holdings` returns this node's copies as `dpip rules who-has` shows them. Raises UsageError,
+        and dismisses nothing, if a subject has neither.
+        """
+        for subject in subjects:
+            async with self._reviewing:
+                self.alarm_monitor.note_due(subject.name)
+        await self.review()
+        current = await asyncio.to_thread(self.alarm_monitor.alarms)
+        alarms: list[Notice] = []
+        untraced: dict[Subject, list[Holding]] = {}
+        for subject in subjects or dict.fromkeys(Subject(alarm.project) for alarm in current):
+            about = [
+                alarm
+                for alarm in current
+                if alarm.project == subject.name and subject.covers(alarm.version)
+            ]
+            # Whoever ends an alarm has not looked for the copies of other releases, nor for any if
+            # the alarm is not about copies.
+            served = [
+                Subject(alarm.project, alarm.version) for alarm in about if alarm.kind in SERVED
+            ]
+            for release in served if about else [subject]:
+                untraced[release] = [copy for copy in await holdings(release) if copy.is_untraced]
+            if not (about or untraced[subject]):
+                raise UsageError(
+                    f"there is no alarm about {subject}, and this node lists no download of it",
+                    hint="see `dpip status` and `dpip rules who-has`",
+                )
+            alarms += [alarm for alarm in about if alarm not in alarms]
+        for release, copies in untraced.items():
+            await asyncio.to_thread(self.inventory.dismiss, release, copies)
+        await asyncio.to_thread(self.alarm_monitor.dismiss, alarms)
+        dismissed = dict.fromkeys(copy for copies in untraced.values() for copy in copies)
+        return {
+            "alarms": list(map(notice_json, alarms)),
+            "copies": [copy.as_dict("") for copy in dismissed],
+        }
+
+    async def _end_command(
+        self, command: str, started_at: float, installs: dict[str, list[list[str]]]
+    ) -> None:
+        """Note into which environments a command has installed the files that it has got."""
+        by_file = {name: [Install(*row) for row in rows] for name, rows in installs.items()}
+        self.guard.activity.ended_commands.append(EndedCommand(command, started_at, by_file))
 
     async def _private_subjects(self, subjects: list[str]) -> list[str]:
         private = (each for each in subjects if self.is_private(Subject.parse(each)))
@@ -354,7 +400,7 @@ class GuardService(Service, Explainer):
         judge, given = await self.judge(), [Copy(*each) for each in copies]
         # A full disk must not keep the judgements from the user.
         with contextlib.suppress(DpipError):
-            await asyncio.to_thread(self.inventory.note_installed, given, are_new=are_new)
+            await asyncio.to_thread(self.inventory.note_installed, given)
         return await asyncio.to_thread(judge.examine, given, seen_at, are_new=are_new)
 
     async def _cooldown(self) -> float:

@@ -11,6 +11,7 @@ import time
 from typing import TYPE_CHECKING
 
 from dpip.features.guard.policy.policy import MAX_REMEMBERED
+from dpip.features.guard.policy.store import Download
 from dpip.features.guard.rules import DAY, Subject, short_line
 from dpip.simple.names import project_from_filename, version_in
 from dpip.store.state.notes import Note, Notes
@@ -32,41 +33,63 @@ class TeamDownloads:
     def __init__(self, databases: Databases) -> None:
         self._catalog = databases.catalog
         self._notes = Notes(databases.state, "download")
-        self._unsaved: dict[tuple[str, str], float] = {}
+        self._dismissals = Notes(databases.state, "dismissed download")
+        """Each has the subject and the time of the download that it is about."""
+        self._unsaved: dict[Download, float] = {}
         self._cleaned_at = 0.0
 
-    def add(self, downloads: Mapping[tuple[str, str], float]) -> None:
-        """Store the times of downloads by (file key, client); during an outage, at a later call."""
+    def add(self, downloads: Mapping[Download, float]) -> None:
+        """Store downloads with their times; during an outage, at a later call."""
         if len(self._unsaved) < MAX_REMEMBERED:
             self._unsaved.update(downloads)
         now = time.time()
         notes = []
         unnamed = {}
-        for (key, client), at in self._unsaved.items():
-            sha256 = self._catalog.sha256_of(key) or key
+        for download, at in self._unsaved.items():
+            sha256 = self._catalog.sha256_of(download.key) or download.key
             if filename := self._filename(sha256):
-                subject = f" {project_from_filename(filename)} {sha256} {short_line(client)}"
+                subject = _subject(download._replace(key=sha256, filename=filename))
                 notes.append(Note(subject, at, filename))
             elif at > now - LONGEST_DOWNLOAD:
-                unnamed[key, client] = at
+                unnamed[download] = at
         with contextlib.suppress(DatabaseUnavailable):
             self._notes.write(notes)
             self._unsaved = unnamed
             if self._cleaned_at < now - DAY:
                 self._notes.forget(now - MAX_AGE)
+                self._dismissals.forget(now - MAX_AGE)
                 self._cleaned_at = now
 
-    def of(self, wanted: Subject) -> list[tuple[Subject, str, float]]:
-        """Return release, client and time of each download. Raises DatabaseUnavailable."""
+    def of(self, wanted: Subject) -> list[tuple[Subject, Download, float, bool]]:
+        """Return each download with its release, its time, and whether it is dismissed.
+
+        Raises DatabaseUnavailable.
+        """
+        word = f" {wanted.sha256 or wanted.name} "
+        dismissed = {(note.subject, note.at) for note in self._dismissals.read(containing=word)}
         downloads = []
-        for note in self._notes.read(containing=f" {wanted.sha256 or wanted.name} "):
-            _, name, sha256, client = note.subject.split(" ", 3)
+        for note in self._notes.read(containing=word):
+            _, name, sha256, who = note.subject.split(" ", 3)
+            client, _, member = who.partition("\t")
             version = version_in(note.body, name)
             # The word may also have been found in the name of the client.
             if (wanted.sha256 == sha256 or wanted.name == name) and wanted.covers(version):
-                downloads.append((Subject(name, version), client, note.at))
+                download = Download(sha256, client, member, filename=note.body)
+                is_dismissed = (note.subject, note.at) in dismissed
+                downloads.append((Subject(name, version), download, note.at, is_dismissed))
         return downloads
+
+    def dismiss(self, downloads: Mapping[Download, float]) -> None:
+        """Mark downloads that `of` has returned with these times. Raises DatabaseUnavailable."""
+        self._dismissals.write(Note(_subject(download), at) for download, at in downloads.items())
 
     def _filename(self, sha256: str) -> str:
         records = [self._catalog.archive(sha256), *self._catalog.files_with_hash(sha256)]
         return next((record.filename for record in records if record is not None), "")
+
+
+def _subject(download: Download) -> str:
+    """Return the subject of the notes about a download whose key is its hash."""
+    project = project_from_filename(download.filename)
+    subject = f" {project} {download.key} {short_line(download.client)}"
+    return f"{subject}\t{download.member}" if download.member else subject

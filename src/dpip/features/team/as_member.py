@@ -199,7 +199,7 @@ class MemberRole:
         )
 
     def _concerns_team(self, holding: Holding, asked: Subject) -> bool:
-        name, guard = holding.release.partition("==")[0], self._guard.guard
+        name, guard = holding.project, self._guard.guard
         if guard.source_of(name) == TEAM:
             return True
         if guard.is_public(name) and self._guard.guards.is_only_on_extra_index(name):

@@ -8,6 +8,8 @@ import time
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
+import msgspec
+
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import POST
 from dpip.base.times import parse_time
@@ -34,12 +36,14 @@ from koinode.errors import UnreadableKey
 from koinode.signing import PrivateKey, key_id
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Mapping
 
     from dpip.features.guard.answers import (
+        Dismissal,
         HolderJson,
         TeamHoldings,
     )
+    from dpip.features.guard.inventory import Holding
     from dpip.features.guard.service import GuardService
     from dpip.features.identity.rules import VerifiedIdentity
     from dpip.features.identity.server.tokens import IdentityTokens
@@ -207,7 +211,7 @@ class ServerRole:
         of_members = await self.members.who_has(
             str(wanted), self._core.settings.timeouts.running_jobs
         )
-        answers = {"": await self._guard.holdings(wanted)}
+        answers = {"": _with_members(await self._guard.holdings(wanted), of_members)}
         unanswered = {}
         for name, answer in of_members.items():
             if isinstance(answer, str):
@@ -229,3 +233,36 @@ class ServerRole:
             "answered": len(answers),
             "unanswered": unanswered,
         }
+
+    async def dismiss(self, subjects: list[str]) -> Dismissal:
+        """Dismiss this node's alarms and downloads, but none that a member answers for."""
+
+        async def holdings(subject: Subject) -> list[Holding]:
+            own = await self._guard.holdings(subject)
+            if not any(copy.member for copy in own):
+                return own
+            return _with_members(own, await self.members.who_has(str(subject)))
+
+        return await self._guard.dismiss(list(map(Subject.parse, subjects)), holdings)
+
+
+def _with_members(
+    own: list[Holding], of_members: Mapping[str, list[Holding] | str]
+) -> list[Holding]:
+    """Return a server's copies, with the kind "passed-on" where a member is listed for a download.
+
+    That member has reported the release, or is named as not answering. The download of a member
+    that is no longer listed, or that knows nothing of it, counts like that of any other client.
+    """
+
+    def is_listed(copy: Holding) -> bool:
+        answers = [of_members[name] for name in of_members if name.endswith(f", {copy.member}")]
+        return any(
+            isinstance(answer, str) or any(held.release == copy.release for held in answer)
+            for answer in answers
+        )
+
+    return [
+        msgspec.structs.replace(copy, kind="passed-on") if copy.member and is_listed(copy) else copy
+        for copy in own
+    ]

@@ -11,9 +11,13 @@ neither the token nor a name. Files are not signed, so they too are requested on
 from __future__ import annotations
 
 import asyncio
+import os
 import secrets
+import socket
 import time
+from hashlib import sha256
 from typing import TYPE_CHECKING
+from urllib.parse import quote
 
 import msgspec
 
@@ -23,10 +27,11 @@ from dpip.base.http.credentials import FixedCredentials
 from dpip.base.http.urls import without_credentials
 from dpip.base.pip.config import connection_settings
 from dpip.base.system.clock import clock_offset, is_recent
+from dpip.base.system.session import is_ci_job
 from dpip.features.identity.client.renewal import AccessRenewal
 from dpip.features.identity.protocol import SignInUnavailable, connection_for, is_from_sign_in
 from dpip.features.team import protocol
-from dpip.ipc.relay_protocol import HAS_TEAM_RULES, PUBLIC_ONLY
+from dpip.ipc.relay_protocol import HAS_TEAM_RULES, MEMBER_MACHINE, PUBLIC_ONLY
 from dpip.simple.client import IndexClient, ask, body
 from dpip.simple.repository import CERTIFICATE_HINT, NodeRefused, UpstreamUnavailable
 
@@ -360,6 +365,10 @@ class TeamClient:
         connection = connection_for(self.invitation.token, self._connection)
         if not self._files:
             credentials = FixedCredentials(url, self._credentials["Authorization"])
+            headers = {HAS_TEAM_RULES: "1"}
+            # A job that has ended cannot tell `dpip rules who-has` where its downloads went.
+            if not is_ci_job():
+                headers[MEMBER_MACHINE] = quote(machine_name(self.settings))
             for public_only in (False, True):
                 transport = _FileTransport(
                     url,
@@ -367,7 +376,7 @@ class TeamClient:
                     pool=self._pool,
                     timeout=self.settings.upstream_timeout,
                     credentials=credentials,
-                    headers={HAS_TEAM_RULES: "1"} | ({PUBLIC_ONLY: "1"} if public_only else {}),
+                    headers=headers | ({PUBLIC_ONLY: "1"} if public_only else {}),
                 )
                 transport.client = self
                 self._files[public_only] = IndexClient(
@@ -381,3 +390,9 @@ class TeamClient:
         return AsyncTransport(
             url, connection, pool=self._pool, timeout=timeout, credentials=credentials
         )
+
+
+def machine_name(settings: Settings) -> str:
+    """Return by what a member is known to its team. Several homes may be on one machine."""
+    name = f"{socket.gethostname()} #{sha256(os.fsencode(settings.home)).hexdigest()[:4]}"
+    return protocol.JOB_PREFIX + name if is_ci_job() else name

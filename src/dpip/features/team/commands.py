@@ -53,9 +53,10 @@ from dpip.features.team.client import (
     TeamError,
     TeamRestored,
     TeamUnreachable,
+    machine_name,
     require_online,
 )
-from dpip.features.team.membership import ask_for_rules, keep_rules, machine_name
+from dpip.features.team.membership import ask_for_rules, keep_rules
 from dpip.features.team.protocol import AskRules, RulesAnswer, index_id
 from dpip.features.team.status import VARIABLE, overridden_lines, still_holding
 from dpip.features.team.stored_rules import Teams, leave_team, log_joining

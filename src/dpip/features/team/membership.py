@@ -19,10 +19,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-import os
-import socket
 import time
-from hashlib import sha256
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -30,12 +27,10 @@ import msgspec
 from dpip.base.errors import DiskFull, DpipError, HomeNotWritable, UsageError
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.system.clock import is_recent
-from dpip.base.system.session import is_ci_job
 from dpip.features.guard.rules import Subject, short_line
 from dpip.features.guard.team_rules import TeamRules, decode_rules
-from dpip.features.team.client import InvitationRefused, TeamError
+from dpip.features.team.client import InvitationRefused, TeamError, machine_name
 from dpip.features.team.protocol import (
-    JOB_PREFIX,
     MAX_COPIES,
     AskRules,
     AwaitEvents,
@@ -59,7 +54,6 @@ if TYPE_CHECKING:
     from dpip.features.team.client import TeamClient
     from dpip.features.team.protocol import Answer, MemberReport
     from dpip.features.team.stored_rules import Teams
-    from dpip.settings import Settings
 
 log = logging.getLogger(__name__)
 MAX_AGE = 2.0
@@ -343,9 +337,3 @@ class Membership:
             self._stored_rules = None
             message = f"the team's new rules cannot be stored: {error.message}"
             raise TeamError(message, hint=error.hint) from None
-
-
-def machine_name(settings: Settings) -> str:
-    """Return by what a member is known to its team. Several homes may be on one machine."""
-    name = f"{socket.gethostname()} #{sha256(os.fsencode(settings.home)).hexdigest()[:4]}"
-    return JOB_PREFIX + name if is_ci_job() else name

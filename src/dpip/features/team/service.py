@@ -13,7 +13,7 @@ import time
 from typing import TYPE_CHECKING
 
 from dpip.base.http.invitation import Invitation
-from dpip.features.guard.answers import WHO_HAS
+from dpip.features.guard.answers import DISMISS, WHO_HAS
 from dpip.features.guard.policy.summary import RuleSummary
 from dpip.features.private.answers import TEAM_PACKAGES, TeamPackages
 from dpip.features.team import recovery, removals
@@ -91,6 +91,7 @@ class TeamService(Service, Explainer):
         self.admin_handlers = [
             TEAM_KEY.handled_by(self.as_server.key_id),
             WHO_HAS.handled_by(self.as_server.who_has),
+            DISMISS.handled_by(self.as_server.dismiss),
             MEMBERS.handled_by(self.as_server.about_members),
             TEAM_ATTENTION.handled_by(self.as_server.attention),
             TEAM_STATUS.handled_by(self.status),

@@ -21,7 +21,7 @@ from dpip.cli.arguments import PACKAGE_HELP, add_json
 from dpip.cli.output import Progress, print_result
 from dpip.client.node.link import NodeLink
 from dpip.client.node.servers import note_on_member, note_only_here
-from dpip.features.guard.answers import DISMISS_ALARMS, EXPLAIN, WHO_HAS
+from dpip.features.guard.answers import DISMISS, EXPLAIN, WHO_HAS
 from dpip.features.guard.commands.subjects import typed_subject
 from dpip.features.guard.copies.environments import (
     poetry_environments,
@@ -38,6 +38,7 @@ from dpip.tools.uv import uv_tools
 if TYPE_CHECKING:
     import argparse
 
+    from dpip.features.guard.answers import HoldingJson
     from dpip.settings import Settings
 
 Result = tuple[object, list[str]]
@@ -46,11 +47,15 @@ PHRASES = {
     "stored": "stored as",
     "installed": "installed in",
     "removed": "gone from",
+    "missing": "last seen, before its folder was moved or deleted, in",
     "downloaded": "downloaded by",
+    "passed-on": "passed on to the node of",
+    "dismissed": "dismissed:",
 }
 STATES = {
     "installed": "still installed",
     "downloaded": "only seen as a download",
+    "dismissed": "dismissed",
     "gone": "gone",
     "stored": "only in the node's store",
 }
@@ -68,7 +73,7 @@ def add_arguments_for(command: str, parser: argparse.ArgumentParser) -> None:
     parser.set_defaults(command=command)
     if command == "dismiss":
         add("subjects", metavar="PACKAGE", nargs="*", help="NAME, or NAME==VERSION for one release")
-        add("--all", action="store_true", help="Dismiss all alarms")
+        add("--all", action="store_true", help="Dismiss all alarms, with the downloads they name")
     else:
         add("subject", metavar="PACKAGE", help=PACKAGE_HELP)
     add_json(parser)
@@ -142,11 +147,8 @@ def _who_has(args: argparse.Namespace, loaded: Settings) -> Result:
     for holder in holdings["nodes"]:
         node = f"{holder['node']} on {holder['machine']} ({holder['url'] or 'this node'})"
         lines.append(f"{short_line(node)}: {STATES[holder['state']]}")
-        for copy in holdings["copies"]:
-            if copy["url"] == holder["url"]:
-                where = f"{PHRASES.get(copy['kind'], '')} {copy['where']}"
-                line = f"{copy['release']}  since {moment(copy['since'])}  {where}"
-                lines.append(f"  {short_line(line)}")
+        copies = [copy for copy in holdings["copies"] if copy["url"] == holder["url"]]
+        lines += [f"  {_about_copy(copy)}" for copy in copies]
     states = Counter(holder["state"] for holder in holdings["nodes"])
     lines.append(
         f"Found {subject} at {states.total()} of {holdings['answered']} nodes that answered."
@@ -155,10 +157,16 @@ def _who_has(args: argparse.Namespace, loaded: Settings) -> Result:
         lines.append(
             f"Still installed at {states['installed']}, only seen as a download at"
             f" {states['downloaded']}, gone at {states['gone']},"
+            f" dismissed at {states['dismissed']},"
             f" no answer from {len(holdings['unanswered'])}."
         )
     if states["installed"] or states["downloaded"]:
         lines.append("In each project that has it, `dpip outdated` says how to replace it.")
+    if states["downloaded"]:
+        lines.append(
+            "dpip cannot see where a download went. Once you have dealt with it, run"
+            f" `dpip rules dismiss {shlex.quote(str(subject))}` on the machine that lists it."
+        )
     lines += [
         short_line(f"No answer from {at}: {why}") for at, why in holdings["unanswered"].items()
     ]
@@ -167,13 +175,19 @@ def _who_has(args: argparse.Namespace, loaded: Settings) -> Result:
     return {**holdings, "not_seen": NOT_SEEN}, lines
 
 
+def _about_copy(copy: HoldingJson) -> str:
+    where = f"{PHRASES.get(copy['kind'], '')} {copy['where']}"
+    return short_line(f"{copy['release']}  since {moment(copy['since'])}  {where}")
+
+
 def _dismiss(args: argparse.Namespace, loaded: Settings) -> Result:
-    """Stop showing alarms that the owner has dealt with."""
+    """Stop showing alarms, and counting downloads, that the owner has dealt with."""
     if bool(args.subjects) == args.all:
         raise UsageError("name packages, or use --all", hint="`dpip status` lists the alarms")
     subjects = [str(Subject.parse(text)) for text in args.subjects]
     admin = NodeLink(loaded).admin
-    dismissed = admin.post(DISMISS_ALARMS, subjects=subjects)
+    dismissed = admin.post(DISMISS, subjects=subjects)
     note_only_here(loaded.home, "the list of alarms")
-    lines = [f"Dismissed {alarm['kind']}: {alarm['message']}" for alarm in dismissed]
-    return dismissed, lines or ["There are no alarms"]
+    lines = [f"Dismissed {alarm['kind']}: {alarm['message']}" for alarm in dismissed["alarms"]]
+    lines += [f"Dismissed {_about_copy(copy)}" for copy in dismissed["copies"]]
+    return dismissed["alarms"], lines or ["There are no alarms"]

@@ -19,7 +19,7 @@ from dpip.base.files.upwards import is_foreign
 from dpip.base.system.venv_file import venv_in
 from dpip.features.guard.copies.copies import declared_release
 from dpip.home import Home
-from dpip.simple.names import normalize
+from dpip.simple.names import normalize, project_from_filename, version_in
 from dpip.tools import TOOLS, command_line
 from dpip.tools.calls import PIP_PROGRAMS, UV_PROGRAMS, possible_values
 from dpip.tools.pip import pythons_in_variables
@@ -107,6 +107,27 @@ def installations(folders: Iterable[Path], name: str) -> Iterator[tuple[str, str
                     )
                     if declared_name == name:
                         yield str(folder), declared_version, info.stat().st_mtime, info
+
+
+def installs_of(
+    filenames: Iterable[str], folders: Iterable[Path], started_at: float
+) -> dict[str, list[tuple[str, str, str]]]:
+    """Return project, version and environment of what a command has installed, by file name.
+
+    A release that an environment had before `started_at` is not the command's.
+    """
+    made: dict[tuple[str, str], list[tuple[str, str, str]]] = {}
+    for folder in folders:
+        with contextlib.suppress(OSError):
+            for project, version, info in installed(folder):
+                if info.stat().st_ctime >= started_at:
+                    made.setdefault((project, version), []).append((project, version, str(folder)))
+    installs = {}
+    for filename in filenames:
+        project = project_from_filename(filename) or ""
+        if found := made.get((project, version_in(filename, project))):
+            installs[filename] = found
+    return installs
 
 
 def is_unreadable(folder: str) -> bool:

@@ -39,6 +39,7 @@ if TYPE_CHECKING:
 
 # Operations of the admin API, by which dpip's commands talk to the node.
 WARNINGS: AdminQuery[InstallWarnings] = AdminQuery("warnings")
+END_COMMAND: AdminCommand[None] = RepeatableCommand("end_command")
 SET_LOCKED_HASHES: AdminCommand[None] = RepeatableCommand("set_locked_hashes")
 
 
@@ -65,6 +66,12 @@ def guarded_run(run: ToolRun) -> Iterator[None]:
     remember_caches(home, [cache for cache in caches if os.path.isdir(cache)])  # noqa: PTH112
     used = environments.used_environments(command, os.environ)
     folders = environments.remember_environments(home, used)
+    if run.report.archives:
+        # Without this, `dpip rules who-has` counts the downloads until somebody dismisses them.
+        installs = environments.installs_of(run.report.archives, folders, started_at)
+        with contextlib.suppress(DpipError):
+            command_id = str(os.getpid())
+            admin.post(END_COMMAND, command=command_id, started_at=started_at, installs=installs)
     try:
         answer = admin.get(WARNINGS, since=started_at)
         warned = _print_warnings(answer)

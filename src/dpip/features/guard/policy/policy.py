@@ -25,7 +25,13 @@ from dpip.features.guard.feeds.advisories import Advisories, copy_of
 from dpip.features.guard.feeds.overdue import OverdueFeeds
 from dpip.features.guard.policy.first_seen import first_seen
 from dpip.features.guard.policy.quarantines import QuarantineScope
-from dpip.features.guard.policy.store import RuleLog, team_rules, team_serial
+from dpip.features.guard.policy.store import (
+    Download,
+    EndedCommand,
+    RuleLog,
+    team_rules,
+    team_serial,
+)
 from dpip.features.guard.policy.young_deletions import YoungDeletions, young_deletion
 from dpip.features.guard.rules import (
     TEAM_ISSUER,
@@ -269,10 +275,11 @@ def describe(entry: RuleEntry) -> str:
 
 @dataclass(slots=True)
 class ClientActivity:
-    """What clients did since it was last saved: requests by project, downloads by (key, client)."""
+    """What clients did since it was last saved: requests by project, and downloads with times."""
 
     requests: Counter[str] = field(default_factory=Counter)
-    downloads: dict[tuple[str, str], float] = field(default_factory=dict)
+    downloads: dict[Download, float] = field(default_factory=dict)
+    ended_commands: list[EndedCommand] = field(default_factory=list)
     files: int = 0
     """Requests for files and their metadata, repeated ones too: they show that an install runs."""
 

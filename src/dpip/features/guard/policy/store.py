@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import sqlite3
 import threading
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 
@@ -50,19 +50,69 @@ _LATEST_TIMES = """
 ALTER TABLE downloads ADD COLUMN latest REAL NOT NULL DEFAULT 0;
 ALTER TABLE installs ADD COLUMN latest REAL NOT NULL DEFAULT 0;
 """
+_DISMISSALS = """
+ALTER TABLE downloads RENAME TO earlier_downloads;
+CREATE TABLE downloads (
+  key TEXT NOT NULL, client TEXT NOT NULL, member TEXT NOT NULL DEFAULT '',
+  command TEXT NOT NULL DEFAULT '', filename TEXT NOT NULL DEFAULT '', since REAL NOT NULL,
+  is_dismissed INTEGER NOT NULL DEFAULT 0, UNIQUE (key, client, member, command)
+);
+INSERT INTO downloads (key, client, since)
+  SELECT key, client, since FROM earlier_downloads ORDER BY rowid;
+DROP TABLE earlier_downloads;
+CREATE INDEX downloads_by_command ON downloads (command) WHERE command != '';
+ALTER TABLE installs RENAME TO earlier_installs;
+CREATE TABLE installs (
+  project TEXT NOT NULL, version TEXT NOT NULL, place TEXT NOT NULL, since REAL NOT NULL,
+  is_dismissed INTEGER NOT NULL DEFAULT 0, UNIQUE (project, version, place)
+);
+INSERT INTO installs (project, version, place, since)
+  SELECT project, version, place, since FROM earlier_installs ORDER BY rowid;
+DROP TABLE earlier_installs;
+"""
 _FORMAT = DatabaseFormat(
-    3,
-    lambda: _HISTORY + _INSTALLS + _LATEST_TIMES,
+    4,
+    lambda: _HISTORY + _INSTALLS + _DISMISSALS,
     ("requests", "downloads", "alarms", "installs"),
     synchronous="NORMAL",
-    migrations={2: Migration(_INSTALLS), 3: Migration(_LATEST_TIMES)},
+    migrations={2: Migration(_INSTALLS), 3: Migration(_LATEST_TIMES), 4: Migration(_DISMISSALS)},
 )
 MAX_DOWNLOADS = 1_000_000
 MAX_INSTALLS = 200_000
 MAX_ALARMS = 1000
-_AGAIN = "ON CONFLICT ({}) DO UPDATE SET latest = max(latest, excluded.latest)"
+_COUNTS_AGAIN = "ON CONFLICT ({}) DO UPDATE SET is_dismissed = 0"
+_DOWNLOAD_COUNTS_AGAIN = _COUNTS_AGAIN.format("key, client, member, command")
 _LATEST = "SELECT body, max(at) FROM rulings {} GROUP BY topic"
 _NAME = "json_extract(CAST(body AS TEXT), '$.subject.name')"
+
+
+class Download(NamedTuple):
+    """A file that the node has sent to a client."""
+
+    key: str
+    client: str
+    member: str = ""
+    """The machine of the team whose node has fetched it; empty for any other client."""
+    command: str = ""
+    """The process ID of the dpip command that has fetched it, until that has ended."""
+    filename: str = ""
+
+
+class Install(NamedTuple):
+    """A release in an environment."""
+
+    project: str
+    version: str
+    place: str
+
+
+class EndedCommand(NamedTuple):
+    """A dpip command that has downloaded files, with the `installs` that it has made of them."""
+
+    command: str
+    started_at: float
+    installs: Mapping[str, Sequence[Install]]
+    """By the name of the file."""
 
 
 class RuleLog:
@@ -148,14 +198,15 @@ class GuardHistory:
             if self._connection is not None:
                 self._connection.close()
 
-    def add(self, requests: Iterable[str], downloads: Mapping[tuple[str, str], float]) -> None:
-        """Add the names of requested projects, and the times of downloads by (file key, client)."""
+    def add(self, requests: Iterable[str], downloads: Mapping[Download, float]) -> None:
+        """Add the names of requested projects, and downloads with their times."""
         with self._transaction() as connection:
             # Nothing reads the column `count`.
             connection.executemany("INSERT OR IGNORE INTO requests VALUES (?,0)", zip(requests))
-            rows = [(*pair, since, since) for pair, since in downloads.items()]
-            again = _AGAIN.format("key, client")
-            connection.executemany(f"INSERT INTO downloads VALUES (?,?,?,?) {again}", rows)
+            rows = [(*download, since) for download, since in downloads.items()]
+            connection.executemany(
+                f"INSERT INTO downloads VALUES (?,?,?,?,?,?,0) {_DOWNLOAD_COUNTS_AGAIN}", rows
+            )
             connection.execute(
                 "DELETE FROM downloads WHERE rowid <= (SELECT max(rowid) FROM downloads) - ?",
                 (MAX_DOWNLOADS,),
@@ -168,34 +219,64 @@ class GuardHistory:
             OR EXISTS (SELECT 1 FROM installs WHERE project = value)"""
         return {name for (name,) in self._read(query, msgspec.json.encode(list(names)).decode())}
 
-    def downloads(self, keys: Iterable[str]) -> list[tuple[str, str, float, float]]:
-        """Return (file key, client, first time, latest time) of the downloads of some files."""
-        query = "SELECT * FROM downloads WHERE key IN (SELECT value FROM json_each(?))"
-        return self._read(query, msgspec.json.encode(list(keys)).decode())
+    def downloads(self, keys: Iterable[str]) -> list[tuple[str, str, str, float, bool]]:
+        """Return (file key, client, member, first time, is dismissed) of some files' downloads."""
+        query = """SELECT key, client, member, min(since), min(is_dismissed) FROM downloads
+            WHERE key IN (SELECT value FROM json_each(?)) GROUP BY key, client, member"""
+        rows = self._read(query, msgspec.json.encode(list(keys)).decode())
+        return [(*row[:-1], bool(row[-1])) for row in rows]
 
-    def add_installs(self, rows: Sequence[tuple[str, str, str, float]], *, is_exact: bool) -> None:
-        """Add (project, version, environment, time) of installed packages.
-
-        Unless the time `is_exact`, it only says when the package was seen, and a known one stays.
-        """
-        if not rows:
-            return
+    def end_command(self, ended: EndedCommand) -> None:
+        """Replace the downloads of a command by its installs. Its other downloads stay."""
+        installs = [install for of_file in ended.installs.values() for install in of_file]
+        self.add_installs(dict.fromkeys(installs, ended.started_at))
+        # The first condition selects the partial index.
+        of_command = "FROM downloads WHERE command != '' AND command = ?"
+        filenames = msgspec.json.encode(list(ended.installs)).decode()
         with self._transaction() as connection:
-            again = (
-                _AGAIN.format("project, version, place") if is_exact else "ON CONFLICT DO NOTHING"
+            # An earlier command may have had the same process ID.
+            connection.execute(
+                f"DELETE {of_command} AND since >= ?"
+                " AND filename IN (SELECT value FROM json_each(?))",
+                (ended.command, ended.started_at, filenames),
             )
-            # A row's time is both the first and the latest one.
-            values = [(*row, row[-1]) for row in rows]
-            connection.executemany(f"INSERT INTO installs VALUES (?,?,?,?,?) {again}", values)
+            # One row for each command would soon push older downloads out of the table.
+            connection.execute(
+                "INSERT INTO downloads (key, client, since) SELECT key, client, since"
+                f" {of_command} AND NOT is_dismissed {_DOWNLOAD_COUNTS_AGAIN}",
+                (ended.command,),
+            )
+            connection.execute(f"DELETE {of_command} AND NOT is_dismissed", (ended.command,))
+
+    def add_installs(self, installs: Mapping[Install, float]) -> None:
+        """Add installed releases with their times. One that is known keeps its time."""
+        if not installs:
+            return
+        rows = [(*install, since) for install, since in installs.items()]
+        again = _COUNTS_AGAIN.format("project, version, place")
+        with self._transaction() as connection:
+            connection.executemany(f"INSERT INTO installs VALUES (?,?,?,?,0) {again}", rows)
             connection.execute(
                 "DELETE FROM installs WHERE rowid <= (SELECT max(rowid) FROM installs) - ?",
                 (MAX_INSTALLS,),
             )
 
-    def installs(self, project: str) -> list[tuple[str, str, float, float]]:
-        """Return (version, environment, first time, latest time) of a project's known installs."""
-        query = "SELECT version, place, since, latest FROM installs WHERE project=?"
-        return self._read(query, project)
+    def installs(self, project: str) -> list[tuple[str, str, float, bool]]:
+        """Return (version, environment, first time, is dismissed) of a project's known installs."""
+        query = "SELECT version, place, since, is_dismissed FROM installs WHERE project=?"
+        return [(*row[:-1], bool(row[-1])) for row in self._read(query, project)]
+
+    def dismiss_copies(self, downloads: Iterable[Download], installs: Iterable[Install]) -> None:
+        """Mark downloads and installs as dismissed, until the node sees them again."""
+        with self._transaction() as connection:
+            connection.executemany(
+                "UPDATE downloads SET is_dismissed=1 WHERE key=? AND client=? AND member=?",
+                [(download.key, download.client, download.member) for download in downloads],
+            )
+            connection.executemany(
+                "UPDATE installs SET is_dismissed=1 WHERE project=? AND version=? AND place=?",
+                installs,
+            )
 
     def set_alarms(self, project: str, alarms: Sequence[Notice], now: float) -> list[Notice]:
         """Replace the alarms of a project, one of a kind for each release; return the new ones."""

@@ -15,13 +15,18 @@ import time
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
+from urllib.parse import unquote
 
 from starlette.responses import StreamingResponse
 
 from dpip.base.errors import DpipError
-from dpip.base.handlers.requests import client_address, client_label
+from dpip.base.handlers.requests import CLIENT_LABEL, client_address, client_label
 from dpip.base.handlers.responses import begun, checked_throughout, holding_back_last
+from dpip.base.http.addresses import is_loopback
 from dpip.features.guard.policy.policy import MAX_REMEMBERED
+from dpip.features.guard.policy.store import Download
+from dpip.features.guard.rules import short_line
+from dpip.ipc.relay_protocol import COMMAND_ID, MEMBER_MACHINE
 from dpip.store.catalog.digest_paths import DIGEST_KEY
 
 if TYPE_CHECKING:
@@ -68,7 +73,7 @@ class GuardedFiles:
         # for `dpip rules who-has`. Neither does HEAD.
         if response.status_code in {200, 206} and not file.is_metadata:
             if request.method == "GET":
-                self._record_download(response, request, file.key, warning)
+                self._record_download(response, request, file, warning)
             if warning is not None:
                 text = warning.message.encode("ascii", "replace").decode()
                 response.headers.append("warning", f'299 dpip "{text}"')
@@ -91,23 +96,34 @@ class GuardedFiles:
         return response
 
     def _record_download(
-        self, response: Response, request: Request, key: str, warning: Notice | None
+        self, response: Response, request: Request, file: RequestedFile, warning: Notice | None
     ) -> None:
         async def record_by_hash() -> None:
-            if sha256 := self._guard.catalog.sha256_of(key):
-                self._record(request, sha256, warning)
+            if sha256 := self._guard.catalog.sha256_of(file.key):
+                self._record(request, replace(file, key=sha256), warning)
 
-        if not key.startswith(DIGEST_KEY):
-            self._record(request, key, warning)
+        if not file.key.startswith(DIGEST_KEY):
+            self._record(request, file, warning)
         elif isinstance(response, StreamingResponse):
             # A file that is known by the digest in its URL has a SHA-256 once it has arrived. It
             # has none after a range from its host, which is how tools read metadata.
             response.body_iterator = holding_back_last(response.body_iterator, record_by_hash)
 
-    def _record(self, request: Request, key: str, warning: Notice | None) -> None:
+    def _record(self, request: Request, file: RequestedFile, warning: Notice | None) -> None:
         guard, client = self._main, client_label(request)
         if len(guard.activity.downloads) < MAX_REMEMBERED:
-            guard.activity.downloads[key, client] = time.time()
+            guard.activity.downloads[_download(request, file)] = time.time()
         if warning is not None:
             guard.warnings.append((time.monotonic(), client_address(request), warning))
             log.warning("served by its hash to %s: %s", client, warning.message)
+
+
+def _download(request: Request, file: RequestedFile) -> Download:
+    """Return the record of a download. It names who may later say where the file went."""
+    client = client_label(request)
+    if request.get(CLIENT_LABEL):
+        machine = short_line(unquote(request.headers.get(MEMBER_MACHINE, "")))
+        return Download(file.key, client, member=machine)
+    if is_loopback(client) and (command := request.headers.get(COMMAND_ID)):
+        return Download(file.key, client, command=command[:20], filename=file.archive_name)
+    return Download(file.key, client)
