@@ -584,6 +584,16 @@ def test_a_team_server_keeps_its_port() -> None:
     assert json.loads(dpip("setup", "--json").stdout)["node"] == url
 
 
+@pytest.mark.usefixtures("user")
+def test_a_node_behind_a_proxy_keeps_its_port_through_setup_and_its_undoing() -> None:
+    assert dpip("config", "set", "public_url", "https://packages.example").returncode == 0
+    assert dpip("node", "start", "--port", "0").returncode == 0
+    url = json.loads(dpip("status", "--json").stdout)["url"]
+    assert json.loads(dpip("setup", "--json").stdout)["node"] == url
+    assert dpip("setup", "--undo").returncode == 0
+    assert dpip("config", "get", "port").stdout.strip() == url.rpartition(":")[2]
+
+
 def test_status_says_when_a_file_has_lost_the_setup(user: Path) -> None:
     profile, config = user / ".bash_profile", user / ".config/pip/pip.conf"
     profile.touch()

@@ -397,6 +397,13 @@ def prepare_to_serve(settings: Settings) -> None:
         ensure_running(settings)
 
 
+def is_known_to_others(home: Path) -> bool:
+    """Return whether other machines, or a reverse proxy, may rely on the port of a home's node."""
+    config = saved(home)
+    is_named = config.public_url or config.allowed_hosts or config.trusted_proxies
+    return bool(is_named) or serves_others(home)
+
+
 def serves_others(home: Path) -> bool:
     """Return whether a home is set up for other machines: by its address, or by an invitation."""
     if not is_loopback(saved(home).host):

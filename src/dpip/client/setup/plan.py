@@ -23,7 +23,7 @@ from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.pip.indexes import pip_index, public_index_url
 from dpip.base.pip.variables import user_environment
 from dpip.base.system.sockets import can_tell_users
-from dpip.client.node.on_demand import serves_others
+from dpip.client.node.on_demand import is_known_to_others
 from dpip.client.setup import setup, shell_files, team_credentials
 from dpip.client.setup.setup import ConfigChange, UvConfigMethod, read
 from dpip.home import Home, prepare
@@ -174,7 +174,7 @@ def own_settings(config: Settings, port: int | None, record: SetupRecord) -> dic
 
 def _first_port(config: Settings) -> int:
     """Return the port for a home whose settings have none."""
-    if not serves_others(config.home):
+    if not is_known_to_others(config.home):
         return _free_port(config.home)
     # Invitations and other machines name the port that it has now.
     node = read_record(config.home)

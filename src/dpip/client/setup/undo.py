@@ -59,6 +59,8 @@ def _restore_home(home: Path, record: SetupRecord) -> None:
             Path(folder).rmdir()
     configured = settings.from_file(Home(home).config)
     for name, (before, value) in record.settings.items():
+        if name == "port" and before is None and on_demand.is_known_to_others(home):
+            continue  # Invitations, followers or a reverse proxy name the port that it has now.
         # The user may have changed the setting since.
         if configured.get(name) == value:
             change(home, name, None if before is None else str(before))

@@ -33,6 +33,7 @@ from dpip.features.private.changes import add_upload
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.published import confidential, ipfs_content
 from dpip.features.published.commands import following
+from dpip.features.published.commands.serving import plan_serving
 from dpip.features.published.exits import NotPublic
 from dpip.features.published.following import reading
 from dpip.features.published.indexes import Subscription
@@ -172,7 +173,7 @@ def run(args: argparse.Namespace) -> int:
     check_format(config.home)
     config = settings_in_force(config)
     if getattr(args, "serve", None):
-        following.parse_address(args.serve)
+        plan_serving(config, args.serve)
     if args.action == "create":
         return create_snapshot(config, args)
     _ACTIONS[args.action](config, args)

@@ -15,16 +15,15 @@ from urllib.parse import urlsplit
 
 from dpip import settings
 from dpip.base.errors import UsageError
-from dpip.base.http.addresses import is_loopback
 from dpip.base.system.locks import writing
 from dpip.cache.sharing import UpstreamSharing
 from dpip.cli.commands.config import apply, update
 from dpip.cli.output import Progress
-from dpip.cli.setting_conflicts import refuse_other_port
 from dpip.client.node import changes, control
 from dpip.client.settings_file import change
 from dpip.features.peers.configuration import check_settings
 from dpip.features.published import kubo
+from dpip.features.published.commands.serving import parse_address, plan_serving
 from dpip.features.published.following import reading
 from dpip.features.published.following import refresh_heads as refresh
 from dpip.features.published.indexes import Subscription, check_followed_indexes
@@ -160,14 +159,6 @@ def _save(config: settings.Settings, strings: list[str]) -> list[str]:
     return strings
 
 
-def parse_address(text: str) -> tuple[str, int | None]:
-    """Parse the value of `--serve`."""
-    try:
-        return settings.cluster_address(text)
-    except UsageError:
-        raise UsageError(f"invalid address: {text!r}", hint="use HOST or HOST:PORT") from None
-
-
 def _checked_address(text: str) -> str:
     parse_address(text)
     return text
@@ -180,16 +171,12 @@ def serve(config: settings.Settings, address: str | None, command: str) -> None:
     """
     if address is None:
         return
-    host, port = parse_address(address)
-    port = port or config.port or settings.Settings(home=config.home).port
-    refuse_other_port(config.home, port)
-    url = f"http://[{host}]:{port}" if ":" in host else f"http://{host}:{port}"
-    before = change(config.home, "public_url", url, [check_settings])
-    change(config.home, "port", str(port))
+    url, port, new_values = plan_serving(config, address)
     services = dict.fromkeys([*config.public_services, PublicService.IPFS_GATEWAY])
-    change(config.home, "public_services", ",".join(services))
-    if not is_loopback(host) and is_loopback(config.host):
-        change(config.home, "host", "::" if ":" in host else "0.0.0.0")
+    new_values["public_services"] = ",".join(services)
+    before, *_ = [
+        change(config.home, name, value, [check_settings]) for name, value in new_values.items()
+    ]
     apply(config.home, "port", before)
     node = started_node(config.home) or control.start(settings.load())
     if urlsplit(node.url).port != port:

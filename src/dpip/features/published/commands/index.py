@@ -27,6 +27,7 @@ from dpip.cli.streams import print_summary, terminal_of
 from dpip.client.node.servers import note_only_here
 from dpip.features.published.commands import following
 from dpip.features.published.commands.ending import end_if_published
+from dpip.features.published.commands.serving import plan_serving
 from dpip.features.published.following import reading
 from dpip.features.published.following import refresh_heads as refresh
 from dpip.features.published.following.refresh_heads import with_key
@@ -87,7 +88,7 @@ def run(args: argparse.Namespace) -> int:
     check_format(config.home)
     config = settings_in_force(config)
     if getattr(args, "serve", None):
-        following.parse_address(args.serve)
+        plan_serving(config, args.serve)
     if args.action == "list":
         _list(config, as_json=args.json)
         return 0
