@@ -23,13 +23,30 @@ class TokenIndex(FixtureIndex):
         return super()._row(archive) | {"provenance": f"{self.origin}/{TOKEN}/provenance"}
 
 
-@pytest.mark.parametrize("is_opened", [False, True])
-def test_a_client_without_a_token_gets_pages_only_from_an_opened_node(tmp_path, is_opened):
-    opened = {"DPIP_PUBLIC_SERVICES": "public-packages"} if is_opened else {}
+OPENED = {**DEFAULT_READERS, "DPIP_PUBLIC_SERVICES": "public-packages"}
+
+
+@pytest.mark.parametrize(
+    ("variables", "status"),
+    [(DEFAULT_READERS, 401), (OPENED, 401), (OPENED | {"DPIP_SHARE_UPSTREAM": "on"}, 200)],
+    ids=["by default", "opened", "shared"],
+)
+def test_a_client_without_a_token_gets_pages_only_if_they_are_shared(tmp_path, variables, status):
     with TokenIndex() as index:
         index.add("lamp", wheel("lamp", "1.0"))
         url = f"{index.origin}/{TOKEN}/simple/"
-        with node(tmp_path, "--index-url", url, **DEFAULT_READERS, **opened) as running:
+        with node(tmp_path, "--index-url", url, **variables) as running:
             answer = running.ask("/simple/lamp/")
-    assert answer.status == (200 if is_opened else 401)
+    assert answer.status == status
     assert TOKEN.encode() not in answer.body
+
+
+@pytest.mark.parametrize("variable", ["DPIP_INDEX_URL", "PIP_INDEX_URL"])
+def test_the_packages_stay_confidential_after_a_change_of_upstream(tmp_path, variable):
+    with TokenIndex() as index:
+        index.add("lamp", lamp := wheel("lamp", "1.0"))
+        path = f"/files/{lamp.sha256}/{lamp.filename}"
+        with node(tmp_path, **{variable: f"{index.origin}/{TOKEN}/simple/"}) as running:
+            assert running.ask("/simple/lamp/").status == running.ask(path).status == 200
+        with node(tmp_path, "--index-url", index.url, **OPENED) as running:
+            assert running.ask(path).status == 401

@@ -130,7 +130,7 @@ class PackageAccess:
             return
         # To find the socket is slow, and would mostly change nothing.
         is_public = self.index.routes().sources == {DEFAULT_SOURCE}
-        if self._admits_other_accounts and is_public and "/private/" not in request["path"]:
+        if not self.index.is_restricted() and is_public and "/private/" not in request["path"]:
             return
         # Not by the client's address, which another account may have a moment later.
         notes = request.get(CONNECTION_NOTES, {})
@@ -173,11 +173,7 @@ class PackageAccess:
         """Return whether a request may have any package at all."""
         if self.serves_strangers or self.readers.is_allowed(request):
             return True
-        return self.readers.is_local(request) and self._admits_other_accounts
-
-    @property
-    def _admits_other_accounts(self) -> bool:
-        return self.index.refusal(Recipient.STRANGER, is_unopened=True) is None
+        return self.readers.is_local(request) and not self.index.is_restricted()
 
     async def file(self, serve: FileHandler, request: Request, key: str, filename: str) -> Response:
         """Have `serve` send a file. For everybody but readers, private files do not exist."""

@@ -9,15 +9,14 @@ from __future__ import annotations
 
 import hashlib
 from dataclasses import dataclass
-from functools import lru_cache
 from typing import TYPE_CHECKING
 
 from dpip.base.http.invitation import Invitation
 from dpip.base.http.own_urls import path_on_server, server_base
 from dpip.base.http.urls import index_root, location_of, without_credentials
-from dpip.base.secrets.url_secrets import hide_secrets
 from dpip.cache.configured import ConfiguredIndex
 from dpip.cache.exits import Recipient, Restriction, refusal
+from dpip.cache.sharing import has_token
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM, project_of
 from dpip.store.state.rules_in_force import RulesInForce
 
@@ -32,11 +31,6 @@ if TYPE_CHECKING:
 
 FallbackFiles = frozenset[tuple[str, str | None]]
 """Name and SHA-256 of the files that may be served in the place of a host that is down."""
-
-
-@lru_cache(8)
-def _has_secret(url: str) -> bool:
-    return hide_secrets(url) != url
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,21 +167,16 @@ class Index:
         project: str = "",
         *,
         by_url: bool = False,
-        is_unopened: bool = False,
     ) -> Restriction | None:
         """Return why a recipient may not have a file, a page, or anything; the guard adds blocks.
 
         With `by_url`, the file is from a host in `public_hosts`, and not from upstream.
-        `is_unopened` says that the owner has not chosen to serve the recipient, such as another
-        account of this machine. What may be a token in upstream's URL then counts as credentials.
         """
         restrictions = self.private_files.restrictions(key) if key else []
         if project and self.is_private(project):
             restrictions.append(Restriction.PRIVATE)
         if not by_url:
-            restrictions += self.upstream.sharing.restrictions(
-                has_token=is_unopened and self.has_token_in_url
-            )
+            restrictions += self.upstream.sharing.restrictions()
         return refusal(recipient, restrictions)
 
     def is_restricted(self) -> bool:
@@ -197,7 +186,7 @@ class Index:
     @property
     def has_token_in_url(self) -> bool:
         """Whether upstream's URL seems to contain a secret."""
-        return _has_secret(self.upstream.url)
+        return has_token(self.upstream.url)
 
     def apply_layers(self) -> None:
         """Get upstream's files through the layers. Call it again when a layer has changed."""
