@@ -31,7 +31,7 @@ from dpip.base.http.urls import Origin, filename_in, index_root, origin_of, with
 from dpip.base.pip.indexes import is_public_index
 from dpip.base.pip.program import configuration
 from dpip.cache.outages import HostHealth
-from dpip.cache.sharing import UpstreamSharing
+from dpip.cache.sharing import UpstreamSharing, has_token
 from dpip.cache.stored_pages import stored_page
 from dpip.cache.upstream_index import upstream_of
 from dpip.simple.answers import Stored
@@ -341,7 +341,8 @@ class ConfiguredIndex:
         self._credentials = RenewedCredentials(
             configured.index_url, self._current_url, on_use=self.note_credentials
         )
-        if self._credentials.find(self.url) or configured.connection.client_certificate:
+        has_login = self._credentials.find(self.url) or configured.connection.client_certificate
+        if has_login or has_token(self.url):
             self.note_credentials()
         transport = AsyncTransport(
             self.url,
