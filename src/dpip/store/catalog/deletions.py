@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from dataclasses import replace
+from math import inf
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.times import parse_time
@@ -93,6 +94,16 @@ def projects_with_stored_deleted(catalog: Catalog) -> list[str]:
         " AND key IN (SELECT sha256 FROM archives)"
     )
     return [name for (name,) in catalog.read(query, catalog.index_url)]
+
+
+def vanished_hashes(catalog: Catalog) -> set[str]:
+    """Return the hashes of the stored files that their own index has deleted or replaced."""
+    pairs = _with_files(
+        catalog, "WHERE coalesce(sha256, files.key) IN (SELECT sha256 FROM archives)"
+    )
+    vanished = {file.sha256 or file.key for tombstone, file in pairs if tombstone.has_vanished}
+    # Another index may still list a file.
+    return vanished & catalog.removed_hashes({Reason.DELETED, Reason.REPLACED}, inf)
 
 
 def former_entry(catalog: Catalog, record: FileRecord) -> File:

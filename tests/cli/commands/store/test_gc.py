@@ -10,6 +10,9 @@ from pathlib import Path
 
 import pytest
 from tests.cli.commands.store.stored_files import FETCHED, UPLOADED, store
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.nodes import dpip, node
+from tests.lib.wheels import wheel
 
 from dpip.__main__ import main
 from dpip.archives.store import LocalArchives
@@ -49,6 +52,30 @@ def test_gc_keeps_private_packages(
     assert [hashlib.sha256(path.read_bytes()).hexdigest() for path in left] == [UPLOADED.sha256]
     with closing(Catalog(tmp_path / "cache.db")) as catalog:
         assert [record.filename for record in catalog.archives()] == [UPLOADED.filename]
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("is_replaced", [False, True], ids=["deleted", "replaced"])
+def test_gc_spares_what_upstream_no_longer_has(
+    tmp_path: Path, index: FixtureIndex, is_replaced: bool
+) -> None:
+    def gc(*options: str) -> str:
+        argv = ("store", "gc", "--cache", "--grace", "0", "--home", str(tmp_path))
+        return dpip(*argv, *options).stdout
+
+    old, new = wheel("lamp", "1.0"), wheel("lamp", "2.0")
+    index.add("lamp", old, new)
+    with node(tmp_path, "--index-url", index.url, DPIP_PAGE_MAX_AGE="0") as running:
+        assert running.ask("/simple/lamp/").status == 200
+        for archive in (old, new):
+            assert running.ask(f"/files/{archive.sha256}/{archive.filename}").status == 200
+        index.projects["lamp"] = [wheel("lamp", "1.0", size=9000), new] if is_replaced else [new]
+        assert old.sha256.encode() not in running.ask("/simple/lamp/").body
+
+    assert "Kept 1 file that upstream has deleted or replaced; see --deleted" in gc("--dry-run")
+    for options, counts in (((), (1, 1)), ((), (0, 1)), (("--deleted",), (1, 0)), ((), (0, 0))):
+        answer = json.loads(gc("--json", *options))
+        assert (answer["archives"], answer["kept_deleted"]) == counts
 
 
 def test_gc_says_why_the_store_stays_above_its_limit(

@@ -30,6 +30,7 @@ from dpip.store.archives.content_store import (
 )
 from dpip.store.archives.install_cache import CacheSize, InstallCache
 from dpip.store.catalog import cached_metadata
+from dpip.store.catalog.deletions import vanished_hashes
 from dpip.store.catalog.tombstones import Reason
 from dpip.store.databases import Databases
 
@@ -49,6 +50,8 @@ class _Result(NamedTuple):
     unpinned: CollectionResult
     too_recent: int
     """The number of files that are no longer listed, but stay because of --grace."""
+    kept_deleted: int
+    """The number of files that --cache spares because upstream has deleted or replaced them."""
     over_limit: list[Archive]
     of_installs: CacheSize
     others: partial_and_metadata.Sizes
@@ -69,7 +72,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--cache",
         action="store_true",
-        help="Also delete downloaded packages that you have not pinned, and their metadata",
+        help="Also delete unpinned packages that can be downloaded again, and their metadata",
     )
     parser.add_argument(
         "--deleted",
@@ -104,7 +107,7 @@ def run(args: argparse.Namespace) -> int:
         disk_reserve.refill(config.home, was_full=was_full)
     answer = asdict(result.unpinned) | {"dry_run": args.dry_run, "freed": result.freed}
     answer |= {"over_limit": [x.filename for x in result.over_limit], "size": result.store_size}
-    answer["absences"] = result.absences
+    answer |= {"absences": result.absences, "kept_deleted": result.kept_deleted}
     print_result(answer, *_lines(result, is_dry_run=args.dry_run), as_json=args.json)
     return 0
 
@@ -123,7 +126,8 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> _Result:
                 open_local_uploads(databases.home).release_deleted(databases.state)
         before = disk.store_size(archives)
         kept, cleared = _trim_install_cache(config, args, size_limit, before)
-        unpinned, too_recent = _remove_unpinned(databases, archives, args, progress)
+        spared = _deleted_upstream(databases) if args.cache and not args.deleted else set()
+        unpinned, too_recent = _remove_unpinned(databases, archives, spared, args, progress)
         is_trimmed = _trim_copies(config, archives, args)
         # Measuring lists all files, so it is repeated only if some may have gone.
         left = disk.store_size(archives) if unpinned.archives or is_trimmed else before
@@ -145,7 +149,19 @@ def _collect(config: settings.Settings, args: argparse.Namespace) -> _Result:
         size += sum(cleared) if args.dry_run else 0
     # Measured, because files share chunks: the sum of their sizes would be too large.
     freed = 0 if args.dry_run else max(0, before - after) + sum(dropped) + sum(cleared)
-    return _Result(unpinned, too_recent, over, cleared, dropped, absences, freed, size, size_limit)
+    kept_deleted = len(spared - {archive.sha256 for archive in over})
+    return _Result(
+        unpinned,
+        too_recent,
+        kept_deleted,
+        over,
+        cleared,
+        dropped,
+        absences,
+        freed,
+        size,
+        size_limit,
+    )
 
 
 def _compact(archives: Archives) -> int:
@@ -153,21 +169,31 @@ def _compact(archives: Archives) -> int:
         return compact(archives.store, progress=progress.show).freed
 
 
+def _deleted_upstream(databases: Databases) -> set[str]:
+    """Return the hashes of the downloads that cannot be fetched again."""
+    # An upload leaves its page only because the owner has deleted it.
+    return vanished_hashes(databases.catalog) - databases.state.uploaded_hashes()
+
+
 def _remove_unpinned(
-    databases: Databases, archives: Archives, args: argparse.Namespace, progress: Progress
+    databases: Databases,
+    archives: Archives,
+    spared: set[str],
+    args: argparse.Namespace,
+    progress: Progress,
 ) -> tuple[CollectionResult, int]:
     """Delete leftovers and what the options name; also return how many files are too recent."""
     forget, catalog = Limit(databases, 0).forget, databases.catalog
     # Uploads keep their CIDs. Their files are out of reach here: see `Limit.spared`.
-    private = databases.state.listed_upload_hashes()
-    unwanted = _unwanted(catalog, deleted=args.deleted, grace=args.grace) - private
+    kept = databases.state.listed_upload_hashes() | spared
+    unwanted = _unwanted(catalog, deleted=args.deleted, grace=args.grace) - kept
     released: Iterator[Archive]
     if args.cache:
-        released = (each for each in archives.listing() if each.sha256 not in private)
+        released = (each for each in archives.listing() if each.sha256 not in kept)
         too_recent = 0
     else:
         released = archives.find_all(unwanted)
-        recent = _unwanted(catalog, deleted=args.deleted, grace=0) - unwanted - private
+        recent = _unwanted(catalog, deleted=args.deleted, grace=0) - unwanted - kept
         too_recent = len(catalog.stored_keys(recent))
     done = collect(
         archives,
@@ -178,7 +204,7 @@ def _remove_unpinned(
         progress=progress.show,
     )
     # Only an idle node gives files a CID. That of `dpip mirror sync` stops before it is idle.
-    for file in _new(archives, private, args.grace) if args.cache or unwanted else ():
+    for file in _new(archives, kept, args.grace) if args.cache or unwanted else ():
         is_unwanted = args.cache or file.sha256 in unwanted
         if is_unwanted and (args.dry_run or archives.remove_new(file, forget)):
             done.archives += 1
@@ -261,6 +287,9 @@ def _lines(result: _Result, *, is_dry_run: bool) -> list[str]:
     if result.too_recent:
         files = counted(result.too_recent, "file")
         lines.append(f"No longer listed, but kept for now: {files}; see --grace")
+    if result.kept_deleted:
+        files = counted(result.kept_deleted, "file")
+        lines.append(f"Kept {files} that upstream has deleted or replaced; see --deleted")
     lines += (f"{verb} {archive.filename}: over the limit" for archive in over)
     if done.young:
         lines.append(f"Too recent to remove: {counted(done.young, 'block')}; see --grace")
@@ -301,12 +330,12 @@ def _size_limit(config: settings.Settings) -> int:
         return 0
 
 
-def _new(archives: Archives, private: set[str], grace: float) -> Iterator[StoredArchive]:
-    """Yield downloads that are not in the store yet, except private, recent and claimed ones."""
+def _new(archives: Archives, kept: set[str], grace: float) -> Iterator[StoredArchive]:
+    """Yield downloads that are not in the store yet, except `kept`, recent and claimed ones."""
     before, claimed = archives.store.clock() - grace, archives.claims.names()
     for file in archives.new():
-        is_upload = file.is_permanent or file.sha256 in private
-        if not is_upload and file.modified <= before and file.filename not in claimed:
+        is_kept = file.is_permanent or file.sha256 in kept
+        if not is_kept and file.modified <= before and file.filename not in claimed:
             yield file
 
 
