@@ -77,6 +77,8 @@ def test_a_forgotten_project_and_a_runner_count_until_they_are_dismissed(
 ) -> None:
     server, erin, runner = map(new_machine, ("server", "erin", "runner"))
     url = start_team(server, erin)
+    # Each command stands for a new shell, in which plain uv uses the node.
+    erin.environ["BASH_ENV"] = str(erin.home / ".bashrc")
     token = Invitation.parse(server.dpip("invite", "ci", "--url", url).stdout.strip()).token
     runner.environ["TEAM_INDEX"] = url.replace("//", f"//__token__:{token}@") + "/simple/"
     forgotten_copies(public_index, server, erin, runner)
