@@ -270,8 +270,6 @@ class TeamServer:
         stored = page.content.head
         if stored is None or stored.url != f"{query.index}{name}/":
             return Nothing()
-        if stored.is_partial and query.etag is not None:
-            return Nothing()  # The member has a whole page, and an earlier dpip would replace it.
         if stored.has_credentials or not stored.accepts_json:
             return Nothing()
         if (with_pins := await pages.deleted.apply(page, wanted)).is_filtered:

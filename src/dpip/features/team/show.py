@@ -28,7 +28,6 @@ from dpip.features.team.removals import readmit_person, remove_person
 from dpip.features.team.status import attention_fields, team_field
 from dpip.features.team.stored_rules import forget_server
 from dpip.home import Home
-from dpip.ipc.admin import AdminQuery
 from dpip.store.databases import Databases
 from dpip.store.team_config import settings_in_force
 
@@ -87,12 +86,10 @@ def run(args: argparse.Namespace) -> int:
         return 0
     if Home(loaded.home).is_secondary and on_demand.serves_others(loaded.home):
         Home(loaded.home).require_primary("the list of members")
-    admin = NodeLink(loaded).admin
+    team = NodeLink(loaded).admin.get(TEAM_OVERVIEW)
     if args.json:
-        # Not decoded: a node of another version may have other keys.
-        print_result(admin.get(AdminQuery[object](TEAM_OVERVIEW.name)), as_json=True)
+        print_result(msgspec.to_builtins(team), as_json=True)
         return 0
-    team = admin.get(TEAM_OVERVIEW)
     lines = lines_of([team_field(team.member_of)]) if team.member_of else []
     if team.recovery:
         hint = "check this list, and then run `dpip team resume`"

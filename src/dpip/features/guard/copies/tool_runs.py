@@ -75,7 +75,7 @@ def guarded_run(run: ToolRun) -> Iterator[None]:
     try:
         answer = admin.get(WARNINGS, since=started_at)
         warned = _print_warnings(answer)
-        if answer.get("has_rules") and not checked:
+        if answer["has_rules"] and not checked:
             from dpip.features.guard.copies.checked_run import CheckedRun  # noqa: PLC0415 - rarely needed
 
             checked = CheckedRun(run.command, caches)
