@@ -121,7 +121,8 @@ def installs_of(
         with contextlib.suppress(OSError):
             for project, version, info in installed(folder):
                 if info.stat().st_ctime >= started_at:
-                    made.setdefault((project, version), []).append((project, version, str(folder)))
+                    release = declared_release(project, version, info / "METADATA")
+                    made.setdefault(release, []).append((*release, str(folder)))
     installs = {}
     for filename in filenames:
         project = project_from_filename(filename) or ""

@@ -223,8 +223,7 @@ class GuardHistory:
         """Return (file key, client, member, first time, is dismissed) of some files' downloads."""
         query = """SELECT key, client, member, min(since), min(is_dismissed) FROM downloads
             WHERE key IN (SELECT value FROM json_each(?)) GROUP BY key, client, member"""
-        rows = self._read(query, msgspec.json.encode(list(keys)).decode())
-        return [(*row[:-1], bool(row[-1])) for row in rows]
+        return self._read(query, msgspec.json.encode(list(keys)).decode())
 
     def end_command(self, ended: EndedCommand) -> None:
         """Replace the downloads of a command by its installs. Its other downloads stay."""
@@ -264,7 +263,7 @@ class GuardHistory:
     def installs(self, project: str) -> list[tuple[str, str, float, bool]]:
         """Return (version, environment, first time, is dismissed) of a project's known installs."""
         query = "SELECT version, place, since, is_dismissed FROM installs WHERE project=?"
-        return [(*row[:-1], bool(row[-1])) for row in self._read(query, project)]
+        return self._read(query, project)
 
     def dismiss_copies(self, downloads: Iterable[Download], installs: Iterable[Install]) -> None:
         """Mark downloads and installs as dismissed, until the node sees them again."""
