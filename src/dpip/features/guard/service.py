@@ -37,7 +37,7 @@ from dpip.features.guard.copies.copies import (
     Copy,
 )
 from dpip.features.guard.copies.judge import RulesJudge
-from dpip.features.guard.copies.tool_runs import END_COMMAND, SET_LOCKED_HASHES, WARNINGS
+from dpip.features.guard.copies.tool_runs import NOTE_INSTALLS, SET_LOCKED_HASHES, WARNINGS
 from dpip.features.guard.copies.uv_sweeper import UvSweeper
 from dpip.features.guard.explanation import explain, pages_to_explain
 from dpip.features.guard.feeds.advisories import NoOsvData
@@ -129,7 +129,7 @@ class GuardService(Service, Explainer):
             SUSPECTS.handled_by(self._suspects),
             FORBIDDEN_COPIES.handled_by(self._forbidden_copies),
             EXAMINE_COPIES.handled_by(self._examine_copies),
-            END_COMMAND.handled_by(self._end_command),
+            NOTE_INSTALLS.handled_by(self._note_installs),
             SET_LOCKED_HASHES.handled_by(self._set_locked_hashes),
             # Also on a member, a block holds for plain uv when `dpip block` returns.
             core.changes.operation(add_rulings, lambda _: self._sweeper.sweep_if_due()),
@@ -348,7 +348,7 @@ class GuardService(Service, Explainer):
             "copies": [copy.as_dict("") for copy in dismissed],
         }
 
-    async def _end_command(
+    async def _note_installs(
         self, command: str, started_at: float, installs: dict[str, list[list[str]]]
     ) -> None:
         """Note into which environments a command has installed the files that it has got."""

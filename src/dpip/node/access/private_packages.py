@@ -22,6 +22,7 @@ from dpip.base.handlers.requests import (
     CLIENT_LABEL,
     CONNECTION_NOTES,
     CROSS_SITE,
+    IS_PIPELINE,
     client_address,
     header,
 )
@@ -122,6 +123,7 @@ class PackageAccess:
         # Each job may have another address and branch, and would add a record for each file.
         label = permissions.pipeline or f"{permissions.owner} at {client_address(request)}"
         request.scope[CLIENT_LABEL] = label
+        request.scope[IS_PIPELINE] = bool(permissions.pipeline)
         return secret is not None
 
     async def recognize_owners_tool(self, request: Request) -> None:

@@ -69,7 +69,7 @@ def test_installers_with_an_extra_index(
     with node(home, DPIP_COOLDOWN="7 days", DPIP_COOLDOWN_EXCEPTIONS=extra.url) as running:
         for subject in ("acme==2", SECOND.sha256):
             copies = command(home, "rules", "who-has", subject, "--json")["copies"]
-            assert sorted(copy["kind"] for copy in copies) == ["downloaded", "installed", "stored"]
+            assert sorted(copy["kind"] for copy in copies) == ["installed", "stored"]
         assert "exempt" in command(home, "rules", "explain", "acme==2")
         assert index.count("/simple/acme") == 0
         assert b"2.0+cpu" in proxied(running, f"{extra.url}acme/", extra.url)[1]

@@ -39,7 +39,7 @@ if TYPE_CHECKING:
 
 # Operations of the admin API, by which dpip's commands talk to the node.
 WARNINGS: AdminQuery[InstallWarnings] = AdminQuery("warnings")
-END_COMMAND: AdminCommand[None] = RepeatableCommand("end_command")
+NOTE_INSTALLS: AdminCommand[None] = RepeatableCommand("note_installs")
 SET_LOCKED_HASHES: AdminCommand[None] = RepeatableCommand("set_locked_hashes")
 
 
@@ -71,7 +71,7 @@ def guarded_run(run: ToolRun) -> Iterator[None]:
         installs = environments.installs_of(run.report.archives, folders, started_at)
         with contextlib.suppress(DpipError):
             command_id = str(os.getpid())
-            admin.post(END_COMMAND, command=command_id, started_at=started_at, installs=installs)
+            admin.post(NOTE_INSTALLS, command=command_id, started_at=started_at, installs=installs)
     try:
         answer = admin.get(WARNINGS, since=started_at)
         warned = _print_warnings(answer)

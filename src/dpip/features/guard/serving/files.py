@@ -20,7 +20,7 @@ from urllib.parse import unquote
 from starlette.responses import StreamingResponse
 
 from dpip.base.errors import DpipError
-from dpip.base.handlers.requests import CLIENT_LABEL, client_address, client_label
+from dpip.base.handlers.requests import CLIENT_LABEL, IS_PIPELINE, client_address, client_label
 from dpip.base.handlers.responses import begun, checked_throughout, holding_back_last
 from dpip.base.http.addresses import is_loopback
 from dpip.features.guard.policy.policy import MAX_REMEMBERED
@@ -121,7 +121,7 @@ class GuardedFiles:
 def _download(request: Request, file: RequestedFile) -> Download:
     """Return the record of a download. It names who may later say where the file went."""
     client = client_label(request)
-    if request.get(CLIENT_LABEL):
+    if request.get(CLIENT_LABEL) and not request.get(IS_PIPELINE):
         machine = short_line(unquote(request.headers.get(MEMBER_MACHINE, "")))
         return Download(file.key, client, member=machine)
     if is_loopback(client) and (command := request.headers.get(COMMAND_ID)):
