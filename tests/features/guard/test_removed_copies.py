@@ -19,8 +19,8 @@ from dpip.features.guard.policy.store import (
     _HISTORY,
     _INSTALLS,
     _LATEST_TIMES,
-    Download,
     GuardHistory,
+    SentFile,
 )
 from dpip.home import Home, prepare
 
@@ -185,8 +185,8 @@ def test_a_history_of_an_earlier_format_keeps_all(tmp_path: Path, version: int) 
         database.executescript(f"{''.join(steps[:version])} PRAGMA user_version={version}")
     with closing(GuardHistory(tmp_path)) as history:
         assert history.downloads(["key"]) == [("key", "al", "", 1.0, False)]
-        history.add([], {Download("key", "al"): 2.0})
-        history.dismiss_copies([Download("key", "al")], [])
+        history.add([], {SentFile("key", "al"): 2.0})
+        history.dismiss_copies([SentFile("key", "al")], [])
         assert history.downloads(["key"]) == [("key", "al", "", 1.0, True)]
         assert history.installs("lamp") == ([("2.0", "/shop", 1.0, False)] if version > 1 else [])
         assert history.requested_among(["lamp", "desk"]) == {"lamp"}

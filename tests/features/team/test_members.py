@@ -33,11 +33,13 @@ from dpip.features.team.client import TeamClient, TeamError
 from dpip.features.team.issuer import RulesIssuer
 from dpip.features.team.members import Contact, Members
 from dpip.features.team.protocol import AskKey
+from dpip.features.team.sources import TeamIndex
 from dpip.features.team.status import team_field
 from dpip.features.team.stored_rules import Teams
 from dpip.ipc.relay_protocol import OWN_SOURCE, RELAY, RelayContext
 from dpip.node.for_commands.page_explanation import explain_page
 from dpip.settings import Settings
+from dpip.simple.page import PARTIAL_WARNING, PageResponse
 from dpip.simple.routing import TEAM, Routes, add_team_routes
 from dpip.simple.upload import UploadForbidden
 from dpip.store.catalog.file_records import OWN_INDEX
@@ -158,6 +160,21 @@ async def test_an_old_copy_of_the_team_does_not_replace_a_newer_page(office: Off
     office.server.pages.upstream.expire_all()
     assert await alice.problem() is None
     assert await alice.versions("demo") == ["1.2"]
+
+
+@in_office()
+async def test_a_part_of_a_page_does_not_replace_a_members_whole_one(office: Office) -> None:
+    alice = await office.member(page_max_age=0)
+    whole = await alice.versions("demo")
+    headers = {"content-type": "text/html", "warning": PARTIAL_WARNING}
+
+    async def part(_: TeamIndex, index: str, name: str, __: object) -> PageResponse:
+        link = f'<a href="/packages/{GOOD.filename}#sha256={GOOD.sha256}">{GOOD.filename}</a>'
+        return PageResponse(f"{index}{name}/", 200, headers, link.encode())
+
+    with patch.object(TeamIndex, "copy_of", part):
+        assert await alice.versions("demo") == whole
+    assert len(whole) > 1
 
 
 @in_office()

@@ -16,7 +16,7 @@ from packaging.utils import parse_wheel_filename
 from dpip.base.errors import DpipError
 from dpip.base.http.addresses import is_loopback
 from dpip.features.guard.copies.environments import installations, is_unreadable, known_environments
-from dpip.features.guard.policy.store import Download, GuardHistory, Install
+from dpip.features.guard.policy.store import GuardHistory, Install, SentFile
 from dpip.features.guard.rules import Subject
 from dpip.simple.names import version_in
 
@@ -110,13 +110,13 @@ def state_of(copies: Collection[Holding]) -> NodeState:
 class SharedDownloads(Protocol):
     """The downloads from all servers of a team that has several."""
 
-    def add(self, downloads: Mapping[Download, float]) -> None:
+    def add(self, downloads: Mapping[SentFile, float]) -> None:
         """Store downloads with their times."""
 
-    def of(self, wanted: Subject) -> list[tuple[Subject, Download, float, bool]]:
+    def of(self, wanted: Subject) -> list[tuple[Subject, SentFile, float, bool]]:
         """Return each download with its release, its time, and whether it is dismissed."""
 
-    def dismiss(self, downloads: Mapping[Download, float]) -> None:
+    def dismiss(self, downloads: Mapping[SentFile, float]) -> None:
         """Mark downloads that `of` has returned with these times."""
 
 
@@ -173,7 +173,7 @@ class Inventory:
             releases = {file.key: Subject(name, version_in(file.filename, name)) for file in files}
             for key, client, member, _, _ in self.history.downloads(releases):
                 if (str(releases[key]), client, member) in wanted:
-                    downloads.append(Download(key, client, member))
+                    downloads.append(SentFile(key, client, member))
         missing = [copy for copy in copies if copy.kind == "missing"]
         installs = [Install(copy.project, copy.version, copy.where) for copy in missing]
         self.history.dismiss_copies(downloads, installs)

@@ -11,7 +11,7 @@ import time
 from typing import TYPE_CHECKING
 
 from dpip.features.guard.policy.policy import MAX_REMEMBERED
-from dpip.features.guard.policy.store import Download
+from dpip.features.guard.policy.store import SentFile
 from dpip.features.guard.rules import DAY, Subject, short_line
 from dpip.simple.names import project_from_filename, version_in
 from dpip.store.state.notes import Note, Notes
@@ -35,10 +35,10 @@ class TeamDownloads:
         self._notes = Notes(databases.state, "download")
         self._dismissals = Notes(databases.state, "dismissed download")
         """Each has the subject and the time of the download that it is about."""
-        self._unsaved: dict[Download, float] = {}
+        self._unsaved: dict[SentFile, float] = {}
         self._cleaned_at = 0.0
 
-    def add(self, downloads: Mapping[Download, float]) -> None:
+    def add(self, downloads: Mapping[SentFile, float]) -> None:
         """Store downloads with their times; during an outage, at a later call."""
         if len(self._unsaved) < MAX_REMEMBERED:
             self._unsaved.update(downloads)
@@ -60,7 +60,7 @@ class TeamDownloads:
                 self._dismissals.forget(now - MAX_AGE)
                 self._cleaned_at = now
 
-    def of(self, wanted: Subject) -> list[tuple[Subject, Download, float, bool]]:
+    def of(self, wanted: Subject) -> list[tuple[Subject, SentFile, float, bool]]:
         """Return each download with its release, its time, and whether it is dismissed.
 
         Raises DatabaseUnavailable.
@@ -74,12 +74,12 @@ class TeamDownloads:
             version = version_in(note.body, name)
             # The word may also have been found in the name of the client.
             if (wanted.sha256 == sha256 or wanted.name == name) and wanted.covers(version):
-                download = Download(sha256, client, member, filename=note.body)
+                download = SentFile(sha256, client, member, filename=note.body)
                 is_dismissed = (note.subject, note.at) in dismissed
                 downloads.append((Subject(name, version), download, note.at, is_dismissed))
         return downloads
 
-    def dismiss(self, downloads: Mapping[Download, float]) -> None:
+    def dismiss(self, downloads: Mapping[SentFile, float]) -> None:
         """Mark downloads that `of` has returned with these times. Raises DatabaseUnavailable."""
         self._dismissals.write(Note(_subject(download), at) for download, at in downloads.items())
 
@@ -88,7 +88,7 @@ class TeamDownloads:
         return next((record.filename for record in records if record is not None), "")
 
 
-def _subject(download: Download) -> str:
+def _subject(download: SentFile) -> str:
     """Return the subject of the notes about a download whose key is its hash."""
     project = project_from_filename(download.filename)
     subject = f" {project} {download.key} {short_line(download.client)}"

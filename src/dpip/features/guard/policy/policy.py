@@ -26,9 +26,9 @@ from dpip.features.guard.feeds.overdue import OverdueFeeds
 from dpip.features.guard.policy.first_seen import first_seen
 from dpip.features.guard.policy.quarantines import QuarantineScope
 from dpip.features.guard.policy.store import (
-    Download,
     EndedCommand,
     RuleLog,
+    SentFile,
     team_rules,
     team_serial,
 )
@@ -278,7 +278,7 @@ class ClientActivity:
     """What clients did since it was last saved: requests by project, and downloads with times."""
 
     requests: Counter[str] = field(default_factory=Counter)
-    downloads: dict[Download, float] = field(default_factory=dict)
+    downloads: dict[SentFile, float] = field(default_factory=dict)
     ended_commands: list[EndedCommand] = field(default_factory=list)
     files: int = 0
     """Requests for files and their metadata, repeated ones too: they show that an install runs."""

@@ -86,7 +86,7 @@ _LATEST = "SELECT body, max(at) FROM rulings {} GROUP BY topic"
 _NAME = "json_extract(CAST(body AS TEXT), '$.subject.name')"
 
 
-class Download(NamedTuple):
+class SentFile(NamedTuple):
     """A file that the node has sent to a client."""
 
     key: str
@@ -198,7 +198,7 @@ class GuardHistory:
             if self._connection is not None:
                 self._connection.close()
 
-    def add(self, requests: Iterable[str], downloads: Mapping[Download, float]) -> None:
+    def add(self, requests: Iterable[str], downloads: Mapping[SentFile, float]) -> None:
         """Add the names of requested projects, and downloads with their times."""
         with self._transaction() as connection:
             # Nothing reads the column `count`.
@@ -265,7 +265,7 @@ class GuardHistory:
         query = "SELECT version, place, since, is_dismissed FROM installs WHERE project=?"
         return self._read(query, project)
 
-    def dismiss_copies(self, downloads: Iterable[Download], installs: Iterable[Install]) -> None:
+    def dismiss_copies(self, downloads: Iterable[SentFile], installs: Iterable[Install]) -> None:
         """Mark downloads and installs as dismissed, until the node sees them again."""
         with self._transaction() as connection:
             connection.executemany(

@@ -24,7 +24,7 @@ from dpip.base.handlers.requests import CLIENT_LABEL, IS_PIPELINE, client_addres
 from dpip.base.handlers.responses import begun, checked_throughout, holding_back_last
 from dpip.base.http.addresses import is_loopback
 from dpip.features.guard.policy.policy import MAX_REMEMBERED
-from dpip.features.guard.policy.store import Download
+from dpip.features.guard.policy.store import SentFile
 from dpip.features.guard.rules import short_line
 from dpip.ipc.relay_protocol import COMMAND_ID, MEMBER_MACHINE
 from dpip.store.catalog.digest_paths import DIGEST_KEY
@@ -118,12 +118,12 @@ class GuardedFiles:
             log.warning("served by its hash to %s: %s", client, warning.message)
 
 
-def _download(request: Request, file: RequestedFile) -> Download:
+def _download(request: Request, file: RequestedFile) -> SentFile:
     """Return the record of a download. It names who may later say where the file went."""
     client = client_label(request)
     if request.get(CLIENT_LABEL) and not request.get(IS_PIPELINE):
         machine = short_line(unquote(request.headers.get(MEMBER_MACHINE, "")))
-        return Download(file.key, client, member=machine)
+        return SentFile(file.key, client, member=machine)
     if is_loopback(client) and (command := request.headers.get(COMMAND_ID)):
-        return Download(file.key, client, command=command[:20], filename=file.archive_name)
-    return Download(file.key, client)
+        return SentFile(file.key, client, command=command[:20], filename=file.archive_name)
+    return SentFile(file.key, client)
