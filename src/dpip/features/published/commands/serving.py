@@ -62,7 +62,8 @@ def plan_serving(config: settings.Settings, address: str) -> ServingPlan:
         chosen.discard("port")
     if port and "port" not in chosen:
         config = config._replace(port=port)
-    refuse_other_port(config.home, config.port)
+    is_plain = not (config.public_url or config.tls_files)
+    refuse_other_port(config.home, port if port and is_plain else config.port)
     return _plan(config, chosen, host, port)
 
 
