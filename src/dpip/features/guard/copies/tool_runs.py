@@ -39,6 +39,7 @@ if TYPE_CHECKING:
 
 # Operations of the admin API, by which dpip's commands talk to the node.
 WARNINGS: AdminQuery[InstallWarnings] = AdminQuery("warnings")
+NOTE_INSTALLS: AdminCommand[None] = RepeatableCommand("note_installs")
 SET_LOCKED_HASHES: AdminCommand[None] = RepeatableCommand("set_locked_hashes")
 
 
@@ -65,10 +66,16 @@ def guarded_run(run: ToolRun) -> Iterator[None]:
     remember_caches(home, [cache for cache in caches if os.path.isdir(cache)])  # noqa: PTH112
     used = environments.used_environments(command, os.environ)
     folders = environments.remember_environments(home, used)
+    if run.report.archives:
+        # Without this, `dpip rules who-has` counts the downloads until somebody dismisses them.
+        installs = environments.installs_of(run.report.archives, folders, started_at)
+        with contextlib.suppress(DpipError):
+            command_id = str(os.getpid())
+            admin.post(NOTE_INSTALLS, command=command_id, started_at=started_at, installs=installs)
     try:
         answer = admin.get(WARNINGS, since=started_at)
         warned = _print_warnings(answer)
-        if answer.get("has_rules") and not checked:
+        if answer["has_rules"] and not checked:
             from dpip.features.guard.copies.checked_run import CheckedRun  # noqa: PLC0415 - rarely needed
 
             checked = CheckedRun(run.command, caches)
