@@ -12,11 +12,12 @@ from pathlib import Path
 from urllib.parse import urljoin
 
 import pytest
+from pip._internal.models.index import PyPI
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import node
 from tests.lib.wheels import wheel
 
-from dpip.base.http.async_transport import is_public
+from dpip.base.http.private_addresses import is_public
 from dpip.simple.client import IndexClient
 from dpip.simple.repository import ForbiddenAddress
 
@@ -87,6 +88,39 @@ def test_host_names_are_checked_by_their_address(
             read("http://index.example/simple/", url)
         assert read("http://inside.example/simple/", url) == DEMO.content
         assert read(index.url, url) == DEMO.content
+
+
+@pytest.mark.parametrize("linked_host", ["files.example", "127.0.0.1"])
+@pytest.mark.parametrize("index_host", ["index.example", PyPI.netloc])
+def test_an_index_may_lead_inside_only_while_it_is_inside(
+    index: FixtureIndex, monkeypatch: pytest.MonkeyPatch, index_host: str, linked_host: str
+) -> None:
+    """Neither the earlier address of the index counts, nor a connection that is still open."""
+    hosts = {"files.example": "127.0.0.1"}
+
+    def look_up(host: str, port: int, *args: object, **options: object) -> object:
+        place = (hosts.get(host, host), port or 0)
+        return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", place)]
+
+    monkeypatch.setattr(socket, "getaddrinfo", look_up)
+    monkeypatch.setenv("no_proxy", "*")
+    url = f"{index.origin.replace('127.0.0.1', linked_host)}/packages/{DEMO.filename}"
+
+    async def main() -> None:
+        # The index is only looked up, and never asked.
+        upstream = IndexClient(f"http://{index_host}/simple/")
+        try:
+            for _ in range(2):
+                hosts[index_host] = "127.0.0.1"
+                assert await upstream.read(url, 10**6) == DEMO.content
+                hosts[index_host] = "93.184.215.14"
+                with pytest.raises(ForbiddenAddress):
+                    await upstream.read(url, 10**6)
+        finally:
+            await upstream.aclose()
+
+    asyncio.run(main())
+    assert index.count("/packages/") == 2
 
 
 @pytest.mark.parametrize(

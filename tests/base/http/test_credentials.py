@@ -9,9 +9,10 @@ import pytest
 from tests.lib.stand_ins import async_returning, recorded_calls
 
 from dpip.base.http.addresses import is_listed_address, is_loopback
-from dpip.base.http.async_transport import AsyncTransport, is_public
+from dpip.base.http.async_transport import AsyncTransport
 from dpip.base.http.credentials import Credentials, FixedCredentials, RenewedCredentials, basic
 from dpip.base.http.errors import BadAnswer
+from dpip.base.http.private_addresses import is_public
 from dpip.base.http.urls import redirected
 
 pytestmark = pytest.mark.promise(name="credentials")

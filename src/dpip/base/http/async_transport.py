@@ -1,9 +1,4 @@
-"""HTTP client for nodes and mirrors (aiohttp), with protection against request forgery (SSRF).
-
-An index controls the URLs of its files and redirects. If a public index linked to
-`http://127.0.0.1:8500/secrets`, the node would serve that response. So an index at a public address
-may link only to public addresses. An index in a private network may link to any host. The check
-uses the IP address of the connection, because a host name can point anywhere.
+"""HTTP client for nodes and mirrors (aiohttp).
 
 A request passes three steps, each of which may repeat the next:
 
@@ -11,8 +6,7 @@ A request passes three steps, each of which may repeat the next:
    proxy and check of certificates, and must not get those of the host before it.
 2. `_send_authorized` adds the credentials, and after a refusal tries once more if the keyring or
    the user's settings have others.
-3. `_send` connects. `_open_socket` refuses a private address; only then is the index's own address
-   looked up, and if that is private too, the request is sent again without the check.
+3. `_send` connects, but to a private address only for a private index (`private_addresses.py`).
 
 With `pauses`, a host that has answered 429 gets no request until the time that it has named. If
 that is more than a moment away, requests fail with `HostPaused`, and their callers decide whether
@@ -23,10 +17,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import ipaddress
-import socket
 from contextvars import ContextVar
-from functools import lru_cache
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 from weakref import WeakValueDictionary
@@ -36,10 +27,12 @@ from yarl import URL
 
 from dpip.base import debug_log
 from dpip.base.http.connection_settings import ConnectionSettings, from_environment
+from dpip.base.http.connector import Connector, address_guard
 from dpip.base.http.credentials import Credentials, RenewedCredentials
-from dpip.base.http.errors import BadAnswer, HostPaused, PrivateAddress, Unreachable
+from dpip.base.http.errors import BadAnswer, HostPaused, Unreachable
 from dpip.base.http.host_lookup import HostLookup
 from dpip.base.http.pauses import Pause, Pauses
+from dpip.base.http.private_addresses import AddressGuard, is_public
 from dpip.base.http.urls import (
     MAX_REDIRECTS,
     NOT_FOUND,
@@ -55,8 +48,6 @@ from dpip.base.http.urls import (
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator, Mapping
 
-    from aiohttp import AddrInfoType
-
     from dpip.base.http.credentials import FixedCredentials
 
 CONNECTIONS = 64
@@ -68,13 +59,6 @@ FILE_STARTS = 16
 handshake costs more processor time than a small wheel, and uv requests fifty files at once."""
 START_DELAY = 0.5
 """Seconds after which a download no longer holds up others, because it is large or slow."""
-_WITH_IPV4 = (ipaddress.IPv6Network("::ffff:0:0/96"), ipaddress.IPv6Network("64:ff9b::/96"))
-"""IPv6 networks whose last 32 bits are the IPv4 address of the real destination."""
-_refusals: ContextVar[list[str] | None] = ContextVar("refused", default=None)
-"""The addresses that were refused for the current request; None if it may use any.
-
-A context variable, because aiohttp does not tell its socket factory which request it is for.
-"""
 AskedServers = dict[Origin, str]
 """The route to each server, such as "directly", by its scheme, host and port."""
 _asked_servers: ContextVar[AskedServers | None] = ContextVar("asked", default=None)
@@ -123,14 +107,8 @@ class AsyncPool:
             # A request that is repeated would open a session that nobody closes.
             raise Unreachable("dpip is stopping", permanent=True)
         if self._session is None:
-            hosts: Any = self.hosts
             self._session = aiohttp.ClientSession(
-                connector=aiohttp.TCPConnector(
-                    resolver=hosts,
-                    limit=3 * CONNECTIONS,
-                    limit_per_host=CONNECTIONS,
-                    socket_factory=_open_socket,
-                ),
+                connector=Connector(self.hosts, limit=3 * CONNECTIONS, limit_per_host=CONNECTIONS),
                 headers={"User-Agent": USER_AGENT},
                 # Clients with different credentials share a pool, and must not share cookies.
                 cookie_jar=aiohttp.DummyCookieJar(),
@@ -180,8 +158,6 @@ class AsyncTransport:
         self.pool = pool or AsyncPool()
         self._headers = headers or {}
         self._cookie = cookie
-        # For an index with a host name this starts as False; see `_require_private_index`.
-        self._is_index_private = is_public(self._index.hostname or "") is False
 
     async def request(
         self,
@@ -257,10 +233,11 @@ class AsyncTransport:
         """Send one request. Raises PrivateAddress where it leads into our own network."""
         proxy, proxy_headers = self._settings.proxy_for(url)
         host = urlsplit(url).hostname or ""
+        guard = AddressGuard(url, self._index.hostname or "", self.pool.hosts)
         if proxy and is_public(host) is False:
             # The connection goes to the proxy, which may well be on this machine, so its address
             # says nothing. What is left to check is a URL that names a private address itself.
-            await self._require_private_index(url, host)
+            await guard.require_private_index(host)
         route = debug_log.route_by(proxy)
         if (asked := _asked_servers.get()) is not None:
             asked[origin_of(url)] = route
@@ -296,41 +273,15 @@ class AsyncTransport:
             # There is no tunnel: the proxy reads the request itself.
             sent |= proxy_headers
         method = "GET" if data is None else "POST"
-        # This runs twice at most: `_require_private_index` raises, or turns the check off.
-        while True:
-            refused: list[str] = []
-            may_use_any_address = bool(proxy) or self._is_index_private
-            _refusals.set(None if may_use_any_address else refused)
-            try:
-                with debug_log.TimedRequest(method, url, route) as logged:
-                    response = await self.pool.session.request(
-                        method, _as_written(url), headers=sent, **options
-                    )
-                    logged.status = response.status
-                    pause.note(
-                        response.status, response.headers, may_begin=not is_for_stranger.get()
-                    )
-                    return response
-            except aiohttp.ClientConnectorError:
-                # aiohttp reports our own refusal like any other failure to connect.
-                if not refused:
-                    raise
-            await self._require_private_index(url, refused[0])
-
-    async def _require_private_index(self, url: str, address: str) -> None:
-        """Raise PrivateAddress unless the index itself is at a private address now.
-
-        A company's index, such as `https://packages.corp.example/`, shows that only when its name
-        is looked up. If the lookup fails, the index counts as public.
-        """
-        if not self._is_index_private:
-            with contextlib.suppress(OSError):
-                addresses = await self.pool.hosts.resolve(self._index.hostname or "")
-                self._is_index_private = any(not is_public(each["host"]) for each in addresses)
-        if not self._is_index_private:
-            raise PrivateAddress(
-                f"{url} leads to {address}, a private address, but the index is at a public one"
+        # The index's own host is either public, or else a private index.
+        address_guard.set(None if proxy or host == self._index.hostname else guard)
+        with debug_log.TimedRequest(method, url, route) as logged:
+            response = await self.pool.session.request(
+                method, _as_written(url), headers=sent, **options
             )
+            logged.status = response.status
+        pause.note(response.status, response.headers, may_begin=not is_for_stranger.get())
+        return response
 
 
 async def _wait_briefly(pause: Pause, host: str) -> None:
@@ -384,30 +335,3 @@ def _as_written(url: str) -> URL:
     """Return a URL without credentials, which aiohttp does not quote anew."""
     parts = urlsplit(without_credentials(url))
     return URL(f"{URL(f'{parts.scheme}://{parts.netloc}')}{request_target(url)}", encoded=True)
-
-
-def _open_socket(address_info: AddrInfoType) -> socket.socket:
-    """Return a socket for an address that was looked up. Raises PermissionError."""
-    family, kind, protocol, _, place = address_info
-    refused, address = _refusals.get(), str(place[0])
-    if refused is not None and not is_public(address):
-        refused.append(address)
-        raise PermissionError(f"{address} is not a public address")
-    return socket.socket(family=family, type=kind, proto=protocol)
-
-
-@lru_cache(256)
-def is_public(host: str) -> bool | None:
-    """Return whether an IP address is one of the public internet; None for a name."""
-    try:
-        # Without the brackets and the zone of an IPv6 address, as in [fe80::1%eth0].
-        address = ipaddress.ip_address(host.strip("[]").partition("%")[0])
-    except ValueError:
-        # These names always mean this machine (RFC 6761). Any other may point anywhere.
-        if host == "localhost" or host.endswith(".localhost"):
-            return False
-        return None
-    if any(address in network for network in _WITH_IPV4):
-        # For example, 64:ff9b::10.0.0.1 looks public, but a NAT64 gateway sends it to 10.0.0.1.
-        address = ipaddress.IPv4Address(int(address) & 0xFFFFFFFF)
-    return address.is_global

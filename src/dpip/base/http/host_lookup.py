@@ -8,6 +8,7 @@ from __future__ import annotations
 import socket
 import threading
 import time
+from concurrent.futures import Future
 from typing import Any
 
 Address = tuple[socket.AddressFamily, str, int]
@@ -18,50 +19,62 @@ FALLBACK_TIMEOUT = 3.0
 """Connection timeout in seconds if the host has another address to try."""
 
 
-class _Answer:
-    """The result of a lookup: `until` is its expiry time, `error` why it failed."""
+class _Lookup:
+    """One question to the name server, which is asked in a thread of its own.
 
-    def __init__(self) -> None:
-        self.is_there = threading.Event()
+    A name server that does not answer would otherwise hold the threads that read stored packages.
+    """
+
+    def __init__(self, host: str) -> None:
+        self.result: Future[list[Address]] = Future()
+        # One caller that gives up must not cancel it for the others.
+        self.result.set_running_or_notify_cancel()
         self.until = float("inf")
-        self.addresses: list[Address] = []
-        self.error: BaseException | None = None
+        """When the result expires."""
+        threading.Thread(target=self._ask, args=(host,), daemon=True).start()
+
+    def _ask(self, host: str) -> None:
+        # RFC 6761, which not every system follows. IPFS gateways redirect to such names.
+        name = "localhost" if host.lower().endswith(".localhost") else host
+        try:
+            infos = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
+        except BaseException as error:  # noqa: BLE001 - raised for all who wait
+            self.until = -1.0
+            self.result.set_exception(error)
+        else:
+            self.until = time.monotonic() + LIFETIME
+            self.result.set_result([(info[0], str(info[4][0]), _scope(info[4])) for info in infos])
 
 
 class HostLookup:
-    """Addresses of hosts, for urllib3 and aiohttp. Safe to share between threads."""
+    """Addresses of hosts, for urllib3 and aiohttp. Safe to share between threads.
+
+    Concurrent callers share one lookup.
+    """
 
     def __init__(self) -> None:
-        self._answers: dict[str, _Answer] = {}
+        self._lookups: dict[str, _Lookup] = {}
         self._lock = threading.Lock()
         self._dead: set[Address] = set()
 
     def addresses(self, host: str) -> list[Address]:
-        """Return all addresses of a host, working ones first. Raises OSError.
+        """Return all addresses of a host, working ones first. Raises OSError."""
+        return sorted(self._lookup(host).result.result(), key=self._dead.__contains__)
 
-        Concurrent callers share one lookup.
-        """
+    async def current_addresses(self, host: str) -> list[Address]:
+        """Return the addresses of a host by a new lookup. Raises OSError."""
+        return await _result_of(self._lookup(host, is_due=True))
+
+    def _lookup(self, host: str, *, is_due: bool = False) -> _Lookup:
         with self._lock:
-            answer = self._answers.get(host)
-            is_due = answer is None or answer.until < time.monotonic()
-            if answer is None or is_due:
-                answer = self._answers[host] = _Answer()
-        if is_due:
-            try:
-                # RFC 6761, which not every system follows. IPFS gateways redirect to such names.
-                name = "localhost" if host.lower().endswith(".localhost") else host
-                address_infos = socket.getaddrinfo(name, None, type=socket.SOCK_STREAM)
-                answer.addresses = [
-                    (each[0], str(each[4][0]), _scope(each[4])) for each in address_infos
-                ]
-                answer.until = time.monotonic() + LIFETIME
-            except BaseException as error:  # noqa: BLE001 - raised below, for all who wait
-                answer.error, answer.until = error, 0.0
-            answer.is_there.set()
-        answer.is_there.wait()
-        if answer.error is not None:
-            raise answer.error
-        return sorted(answer.addresses, key=self._dead.__contains__)
+            lookup = self._lookups.get(host)
+            if (
+                lookup is None
+                or lookup.until < time.monotonic()
+                or (is_due and lookup.result.done())
+            ):
+                lookup = self._lookups[host] = _Lookup(host)
+            return lookup
 
     def connect(self, host: str, port: int, timeout: float) -> socket.socket:
         """Return a socket connected to a host and port, skipping addresses that are dead."""
@@ -85,8 +98,6 @@ class HostLookup:
 
     async def resolve(self, host: str, port: int = 0, family: int = 0) -> list[dict[str, Any]]:
         """Return a host's addresses as aiohttp's connectors want them."""
-        import asyncio  # noqa: PLC0415 - slow
-
         return [
             {
                 "hostname": host,
@@ -96,9 +107,17 @@ class HostLookup:
                 "proto": socket.IPPROTO_TCP,
                 "flags": socket.AI_NUMERICHOST,
             }
-            for kind, number, scope in await asyncio.to_thread(self.addresses, host)
+            for kind, number, scope in await _result_of(self._lookup(host))
             if family in {0, kind}
         ]
+
+
+async def _result_of(lookup: _Lookup) -> list[Address]:
+    import asyncio  # noqa: PLC0415 - slow
+
+    if lookup.result.done():
+        return lookup.result.result()
+    return await asyncio.wrap_future(lookup.result)
 
 
 def _scope(place: tuple[Any, ...]) -> int:
