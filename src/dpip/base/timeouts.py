@@ -62,7 +62,12 @@ class Timeouts(NamedTuple):
     probe: float = 4.0
     """For a host to accept a connection, or to show that it is back. Then it counts as down."""
     second_look: float = 0.2
-    """The same for a host that was down before, if snapshots can do without it."""
+    """The same for a host that is down, if a stored answer or a snapshot can do without it."""
+    new_attempt: float = 2.0
+    """The same if nothing is stored. Then the request fails."""
+    silent_connection: float = 2.0
+    """For a connection to open, or for a response on a reused one. Then the request is also sent
+    on a new connection."""
     outage: float = 3.0
     """For a host that fails to come back. Then clients are told not to retry."""
 

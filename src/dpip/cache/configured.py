@@ -27,7 +27,7 @@ from dpip.base.http.async_transport import AsyncPool, AsyncTransport, is_for_str
 from dpip.base.http.connection_settings import Identity
 from dpip.base.http.credentials import RenewedCredentials
 from dpip.base.http.pauses import Pauses
-from dpip.base.http.urls import Origin, filename_in, index_root, origin_of, without_credentials
+from dpip.base.http.urls import filename_in, index_root, without_credentials
 from dpip.base.pip.indexes import is_public_index
 from dpip.base.pip.program import configuration
 from dpip.cache.outages import HostHealth
@@ -95,14 +95,12 @@ class ConfiguredIndex:
         self._is_route = is_route
         self._settings = settings
         self._is_private = is_private
-        self._pool = AsyncPool()
+        self._pool = AsyncPool(settings.timeouts)
         self._asked: asyncio.Task[IndexClient] | None = None
         self._connection: ConnectionSettings | None = None
         self._configured: tuple[str, list[str]] = "", []
         """The URL with credentials, and the state of pip's files when it was read."""
         self._credentials: RenewedCredentials | None = None
-        self._failed_file_host: Origin | None = None
-        """Set while the last request without a response was for a file, and not for a page."""
         self._last_failed: tuple[str | None, Probe] = None, self._open_root
         """The last request that has failed, and its project."""
         self._network_check: asyncio.Task[None] | None = None
@@ -167,7 +165,7 @@ class ConfiguredIndex:
             yield
         except UpstreamUnavailable as error:
             if error.is_host_failure:
-                self._last_failed, self._failed_file_host = (project, probe), None
+                self._last_failed = project, probe
             raise
 
     @property
@@ -215,7 +213,7 @@ class ConfiguredIndex:
         await self.prepare()
         async with contextlib.AsyncExitStack() as stack:
             with self._ending_retries(url), repeating, self.health.noting():
-                await self.health.fail_if_absent()
+                await self.health.fail_if_absent(url)
                 opening = (await self.client()).open_file(url, offset=offset, known=known)
                 stream = await stack.enter_async_context(opening)
             yield stream
@@ -223,17 +221,23 @@ class ConfiguredIndex:
     async def read(self, url: str, limit: int) -> bytes:
         """Return a small resource whole."""
         with self._ending_retries(url):
-            return await (await self.client()).read(url, limit)
+            return await (await self._client_for(url)).read(url, limit)
 
     async def read_tail(self, url: str, length: int) -> Range:
         """Return a file's last bytes."""
         with self._ending_retries(url):
-            return await (await self.client()).read_tail(url, length)
+            return await (await self._client_for(url)).read_tail(url, length)
 
     async def read_range(self, url: str, offset: int, length: int) -> Range:
         """Return bytes of a file."""
         with self._ending_retries(url):
-            return await (await self.client()).read_range(url, offset, length)
+            return await (await self._client_for(url)).read_range(url, offset, length)
+
+    async def _client_for(self, url: str) -> IndexClient:
+        """Return the client, unless the index is down and the host of a file cannot be reached."""
+        if self.health.is_down:
+            await self.health.fail_if_absent(url)
+        return await self.client()
 
     def check_network(self) -> None:
         """Find out in the background whether the index can be reached. Sends no request.
@@ -264,7 +268,6 @@ class ConfiguredIndex:
             await self.client()
         except UpstreamUnavailable as error:
             health.note_failure(error, time.monotonic())
-        health.is_watched = True
         # The requests that are repeated here may have been a stranger's.
         is_for_stranger.set(True)
         while True:
@@ -307,23 +310,13 @@ class ConfiguredIndex:
     @contextlib.contextmanager
     def _ending_retries(self, url: str) -> Iterator[None]:
         """Raise NotStored for a file if upstream has not responded for a while."""
-        # An index may link to several hosts, and one dead link says nothing about the others.
-        if self.health.is_watched and self._failed_file_host in {None, origin_of(url)}:
-            self._check_outage(url)
         try:
             yield
-        except NoResponse:
-            self._failed_file_host = origin_of(url)
-            self._check_outage(url)
-            raise
-
-    def _check_outage(self, url: str) -> None:
-        failure = self.health.failure
-        if failure is not None and self.health.is_lost(time.monotonic()):
-            filename = filename_in(url)
-            raise NotStored(
-                f"{filename} is not stored, and upstream does not respond", hint=failure.hint
-            )
+        except NoResponse as error:
+            if not self.health.is_lost(time.monotonic()):
+                raise
+            message = f"{filename_in(url)} is not stored, and upstream does not respond"
+            raise NotStored(message, hint=error.hint) from None
 
     async def _open(self) -> IndexClient:
         states = _pip_files()

@@ -7,6 +7,7 @@ A request passes three steps, each of which may repeat the next:
 2. `_send_authorized` adds the credentials, and after a refusal tries once more if the keyring or
    the user's settings have others.
 3. `_send` connects, but to a private address only for a private index (`private_addresses.py`).
+   If the connection stays silent, it tries a new one beside it (`silence.py`).
 
 With `pauses`, a host that has answered 429 gets no request until the time that it has named. If
 that is more than a moment away, requests fail with `HostPaused`, and their callers decide whether
@@ -27,12 +28,13 @@ from yarl import URL
 
 from dpip.base import debug_log
 from dpip.base.http.connection_settings import ConnectionSettings, from_environment
-from dpip.base.http.connector import Connector, address_guard
+from dpip.base.http.connector import Attempt, Connector
 from dpip.base.http.credentials import Credentials, RenewedCredentials
 from dpip.base.http.errors import BadAnswer, HostPaused, Unreachable
 from dpip.base.http.host_lookup import HostLookup
 from dpip.base.http.pauses import Pause, Pauses
 from dpip.base.http.private_addresses import AddressGuard, is_public
+from dpip.base.http.silence import send_despite_silence
 from dpip.base.http.urls import (
     MAX_REDIRECTS,
     NOT_FOUND,
@@ -44,6 +46,7 @@ from dpip.base.http.urls import (
     request_target,
     without_credentials,
 )
+from dpip.base.timeouts import Timeouts
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator, Mapping
@@ -71,6 +74,8 @@ could cut a node off from that host.
 """
 SHORT_PAUSE = 2.0
 """The longest pause, in seconds, that is waited for while an installer is waiting too."""
+NEXT_ADDRESS = 1.0
+"""Seconds after which a check whether a host can be reached tries its next address."""
 MAX_HEADER = 2**16
 """Bytes in a header of a response, as in pip."""
 
@@ -78,7 +83,8 @@ MAX_HEADER = 2**16
 class AsyncPool:
     """Open connections, which several transports may share. Close it with `aclose`."""
 
-    def __init__(self) -> None:
+    def __init__(self, timeouts: Timeouts | None = None) -> None:
+        self.timeouts = timeouts or Timeouts.from_environment()
         self.hosts = HostLookup()
         self._session: aiohttp.ClientSession | None = None
         self._is_closed = False
@@ -234,10 +240,10 @@ class AsyncTransport:
         proxy, proxy_headers = self._settings.proxy_for(url)
         host = urlsplit(url).hostname or ""
         guard = AddressGuard(url, self._index.hostname or "", self.pool.hosts)
-        if proxy and is_public(host) is False:
+        if proxy and is_public(host) is False and not await guard.is_index_private():
             # The connection goes to the proxy, which may well be on this machine, so its address
             # says nothing. What is left to check is a URL that names a private address itself.
-            await guard.require_private_index(host)
+            raise guard.error_for(host)
         route = debug_log.route_by(proxy)
         if (asked := _asked_servers.get()) is not None:
             asked[origin_of(url)] = route
@@ -274,10 +280,15 @@ class AsyncTransport:
             sent |= proxy_headers
         method = "GET" if data is None else "POST"
         # The index's own host is either public, or else a private index.
-        address_guard.set(None if proxy or host == self._index.hostname else guard)
+        needs_guard = not proxy and host != self._index.hostname
+        target = _as_written(url)
+        next_host = (URL(proxy) if proxy else target).raw_host or ""
         with debug_log.TimedRequest(method, url, route) as logged:
-            response = await self.pool.session.request(
-                method, _as_written(url), headers=sent, **options
+            response = await send_despite_silence(
+                lambda: self.pool.session.request(method, target, headers=sent, **options),
+                Attempt(next_host, guard if needs_guard else None),
+                self.pool.timeouts.silent_connection,
+                may_repeat=lambda: method == "GET" and not pause.remaining(),
             )
             logged.status = response.status
         pause.note(response.status, response.headers, may_begin=not is_for_stranger.get())
@@ -315,7 +326,7 @@ async def accepts_connections(
         proxy, (scheme, target, target_port) = settings.proxy_for(url)[0], origin_of(url)
         _, host, port = origin_of(proxy or url)
         async with asyncio.timeout(seconds):
-            reader, writer = await asyncio.open_connection(host, port)
+            reader, writer = await _connect(host, port)
             with contextlib.closing(writer):
                 if asks_proxy and proxy and scheme == "https":
                     authority = f"{target}:{target_port}"
@@ -329,6 +340,17 @@ async def accepts_connections(
     except (OSError, ValueError):
         return False
     return True
+
+
+async def _connect(host: str, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+    """Connect to any of the addresses that a host has now. Raises OSError."""
+    # asyncio's own lookup would hold a thread of its few for as long as a name server is silent.
+    addresses = [found["host"] for found in await HostLookup().resolve(host)]
+    for address in addresses[:-1]:
+        with contextlib.suppress(OSError):
+            async with asyncio.timeout(NEXT_ADDRESS):
+                return await asyncio.open_connection(address, port)
+    return await asyncio.open_connection(addresses[-1], port)
 
 
 def _as_written(url: str) -> URL:

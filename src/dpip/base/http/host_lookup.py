@@ -1,6 +1,7 @@
 """DNS cache: each host is looked up once, however many connections are opened.
 
 Name servers drop queries that come in bursts, and the system retries only after five seconds.
+An answer is dropped early if the network may have changed (`network_changes.py`).
 """
 
 from __future__ import annotations
@@ -10,6 +11,8 @@ import threading
 import time
 from concurrent.futures import Future
 from typing import Any
+
+from dpip.base.http import network_changes
 
 Address = tuple[socket.AddressFamily, str, int]
 """Family, numeric address, and the scope of a link-local IPv6 address."""
@@ -29,6 +32,7 @@ class _Lookup:
         self.result: Future[list[Address]] = Future()
         # One caller that gives up must not cancel it for the others.
         self.result.set_running_or_notify_cancel()
+        self.began = network_changes.moment()
         self.until = float("inf")
         """When the result expires."""
         threading.Thread(target=self._ask, args=(host,), daemon=True).start()
@@ -65,14 +69,21 @@ class HostLookup:
         """Return the addresses of a host by a new lookup. Raises OSError."""
         return await _result_of(self._lookup(host, is_due=True))
 
+    def knows(self, host: str) -> bool:
+        """Return whether the addresses of a host would be those of an earlier lookup."""
+        lookup = self._valid_lookup(host)
+        return lookup is not None and lookup.result.done()
+
+    def _valid_lookup(self, host: str) -> _Lookup | None:
+        lookup = self._lookups.get(host)
+        if lookup is None or lookup.until < time.monotonic():
+            return None
+        return lookup if network_changes.is_current(host, lookup.began) else None
+
     def _lookup(self, host: str, *, is_due: bool = False) -> _Lookup:
         with self._lock:
-            lookup = self._lookups.get(host)
-            if (
-                lookup is None
-                or lookup.until < time.monotonic()
-                or (is_due and lookup.result.done())
-            ):
+            lookup = self._valid_lookup(host)
+            if lookup is None or (is_due and lookup.result.done()):
                 lookup = self._lookups[host] = _Lookup(host)
             return lookup
 
@@ -91,6 +102,7 @@ class HostLookup:
                 connection.close()
                 self._dead.add(address)
                 if is_last or not isinstance(error, OSError):
+                    network_changes.forget(host)
                     raise
             else:
                 return connection

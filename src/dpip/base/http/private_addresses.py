@@ -56,13 +56,11 @@ class AddressGuard:
             self._is_index_private = any(not is_public(host) for host in hosts)
         return self._is_index_private
 
-    async def require_private_index(self, address: str) -> None:
-        """Raise PrivateAddress for a private address, unless the index is at one too."""
-        if not await self.is_index_private():
-            raise PrivateAddress(
-                f"{self._url} leads to {address}, a private address, but the index is at a public"
-                " one"
-            )
+    def error_for(self, address: str) -> PrivateAddress:
+        """Return the error for a private address."""
+        return PrivateAddress(
+            f"{self._url} leads to {address}, a private address, but the index is at a public one"
+        )
 
 
 @lru_cache(256)

@@ -306,7 +306,8 @@ class PageCache:
             is_index_failing=health.last_connect_failed or health.failure is not None,
         )
         failures = self._failures.get(lookup.name)
-        if failures is not None and failures.recoveries == health.recoveries:
+        # A host that is down may be back at any moment, and its requests share one attempt.
+        if not health.is_down and failures is not None and failures.recoveries == health.recoveries:
             state = replace(state, failures=failures.number, failed_at=failures.last_at)
         if lookup.stored is None:
             return state

@@ -45,7 +45,7 @@ class _Host:
     """A host as it is reached with some settings."""
 
     health: HostHealth
-    pool: AsyncPool = field(default_factory=AsyncPool)
+    pool: AsyncPool
     lookups: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(LOOKUPS))
 
 
@@ -83,8 +83,16 @@ class ToolConnections:
         return self._host(request).health
 
     def is_down(self, request: ToolRequest) -> bool:
-        """Return whether the host must not be asked, or has failed to respond a moment ago."""
-        return self._settings.offline or request.wants_stored or self.health(request).is_down
+        """Return whether the host must not be asked, or does not respond."""
+        return self._is_off_limits(request) or not self.health(request).is_worth_asking
+
+    async def look_again(self, request: ToolRequest) -> None:
+        """Notice if the host of a request is no longer down."""
+        if not self._is_off_limits(request):
+            await self.health(request).look_again()
+
+    def _is_off_limits(self, request: ToolRequest) -> bool:
+        return self._settings.offline or request.wants_stored
 
     @contextlib.asynccontextmanager
     async def turn_for_lookup(self, request: ToolRequest) -> AsyncIterator[None]:
@@ -146,7 +154,9 @@ class ToolConnections:
     def _host(self, request: ToolRequest) -> _Host:
         key = origin_of(request.url), request.context.connection
         # The last one in the dictionary is the one used last.
-        host = self._hosts.pop(key) if key in self._hosts else _Host(self._health_of(request))
+        host = self._hosts.pop(key, None)
+        if host is None:
+            host = _Host(self._health_of(request), AsyncPool(self._settings.timeouts))
         self._hosts[key] = host
         if len(self._hosts) > MAX_HOSTS:
             oldest = self._hosts.pop(next(iter(self._hosts)))
@@ -204,10 +214,6 @@ class _ToolIndexClient(IndexClient):
         self, url: str, *, offset: int = 0, known: Validators | None = None
     ) -> AsyncIterator[FileStream]:
         health = self.health
-        name = filename_in(url)
-        lost = NotStored(f"{name} is not stored, and its host does not respond", hint=_HINT)
-        if health.is_unresponsive(patient=True):
-            raise lost
         async with contextlib.AsyncExitStack() as stack:
             began = time.monotonic()
             try:
@@ -218,7 +224,8 @@ class _ToolIndexClient(IndexClient):
                 # After a time-out, the tool may be more patient than the node.
                 health.note_failure(error, began)
                 if health.is_lost(began):
-                    raise lost from None
+                    message = f"{filename_in(url)} is not stored, and its host does not respond"
+                    raise NotStored(message, hint=_HINT) from None
                 raise
             health.note_answer()
             yield stream

@@ -146,6 +146,7 @@ class ToolClient(PageClient):
         if answer is not IndexAnswer.UNUSABLE:
             raise IndexRefusal(name, response, answer)
         failure = IndexFailure(response)
+        self.health.note_portal()
         # Without a stored page, the URL may just as well belong to no index at all.
         failure.is_host_failure = stored is not Stored.NO_PAGE
         if failure.is_host_failure:

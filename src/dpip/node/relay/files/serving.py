@@ -86,6 +86,7 @@ class RelayedFiles:
 
         Raises NotForPackages to have the proxy ask the host itself.
         """
+        await self.connections.look_again(request)
         query = replace(self.lookups.query(request, kind), is_stranger=not own.is_reader)
         await self.late_pages.confirm_if_young(request, query)
         return await self._answer(request, own, query, self.lookups.state(request, query))

@@ -1,0 +1,81 @@
+"""Sends a request once more, on a new connection, if the first one stays silent.
+
+When a VPN starts or the machine gets another address, open connections die without any error, and
+a host's old address may drop all packets. That looks just like a slow host. So the first attempt
+goes on, and whichever ends first counts: a slow host loses nothing.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, NamedTuple
+
+import aiohttp
+
+from dpip.base.http import network_changes
+from dpip.base.http.connector import Attempt, current_attempt
+from dpip.base.http.errors import PrivateAddress
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    Send = Callable[[], Awaitable[aiohttp.ClientResponse]]
+
+
+class _Running(NamedTuple):
+    attempt: Attempt
+    task: asyncio.Task[aiohttp.ClientResponse]
+
+
+async def send_despite_silence(
+    send: Send, attempt: Attempt, patience: float, may_repeat: Callable[[], bool]
+) -> aiohttp.ClientResponse:
+    """Return the response of `send`, or raise its error.
+
+    It is called again after each `patience` seconds in which the latest attempt may have been cut
+    off, if `may_repeat` returns true then.
+    """
+    first = latest = _start(send, attempt)
+    winner = None
+    try:
+        while winner is None:
+            await asyncio.wait(
+                {first.task, latest.task}, timeout=patience, return_when=asyncio.FIRST_COMPLETED
+            )
+            if first.task.done():
+                winner = first
+            elif latest.task.done():
+                # The other hosts have the same network, and each would cost the same wait.
+                network_changes.forget_all(first.attempt.began)
+                winner = latest
+            elif latest.attempt.may_be_cut_off and may_repeat():
+                network_changes.forget(attempt.host, latest.attempt.began)
+                if latest is not first:
+                    _abandon(latest.task)
+                latest = _start(send, Attempt(attempt.host, attempt.guard))
+        return winner.task.result()
+    finally:
+        for running in (first, latest):
+            if running is not winner:
+                _abandon(running.task)
+
+
+def _start(send: Send, attempt: Attempt) -> _Running:
+    async def run() -> aiohttp.ClientResponse:
+        current_attempt.set(attempt)
+        try:
+            return await send()
+        except (aiohttp.ClientError, OSError, PrivateAddress):
+            network_changes.forget(attempt.host)
+            raise
+
+    return _Running(attempt, asyncio.create_task(run()))
+
+
+def _abandon(task: asyncio.Task[aiohttp.ClientResponse]) -> None:
+    def close(_: object) -> None:
+        if not task.cancelled() and task.exception() is None:
+            task.result().close()
+
+    task.cancel()
+    task.add_done_callback(close)
