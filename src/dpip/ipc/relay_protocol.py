@@ -43,6 +43,8 @@ ASKED_SERVERS = "dpip-asked"
 that the node has asked for that request, separated by commas."""
 PASS_THROUGH = 421
 """The status with which the node tells the proxy to ask the host itself."""
+DO_NOT_RETRY = 424
+"""The status for an outage at which uv and poetry stop: they ask neither again nor elsewhere."""
 PASSED_ON = "dpip-passed-on"
 """Header of a host's response that the node has only checked for blocks, and has not stored."""
 

@@ -191,6 +191,8 @@ class UserAgent(NamedTuple):
     """Whether it caches no page that comes without TLS, unless its host is a trusted host."""
     ignores_login_errors: bool = False
     """Whether it goes on to the next index after status 401."""
+    stops_at_page_errors: bool = False
+    """Whether it fails at a page with the status 424 or 503, and asks no other index."""
     hides_page_errors: bool = False
     """Whether it says nothing of a page with an error, but quotes an unknown Content-Type."""
 

@@ -34,7 +34,9 @@ class _Poetry(Tool):
     project_file = PROJECT_FILE
 
     def user_agent(self, header: str) -> UserAgent:
-        return UserAgent(self, locks_all_files=True, ignores_login_errors=True)
+        return UserAgent(
+            self, locks_all_files=True, ignores_login_errors=True, stops_at_page_errors=True
+        )
 
     def has_own_certificates(self, command: CommandLine) -> bool:
         if any(name.startswith("POETRY_CERTIFICATES_") for name in command.environ):

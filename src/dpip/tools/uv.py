@@ -58,6 +58,7 @@ class _Uv(Tool):
             chooses_version_before_hash=True,
             prefers_unyanked=True,
             quotes_yank_reasons=True,
+            stops_at_page_errors=True,
         )
         named = re.search(r'"subcommand":\[([^\]]{0,100})', header)
         if named is None:

@@ -23,6 +23,7 @@ from dpip.client.proxy.report import OWN_NODE
 from dpip.ipc.relay_protocol import (
     ASKED_SERVERS,
     COMMAND_ID,
+    DO_NOT_RETRY,
     FOLLOWED_PROJECT,
     INDEX_AUTHORIZATION,
     LOCKED_HASHES,
@@ -158,7 +159,7 @@ def note_status(
     report.awaited_urls.pop(url, None)
     # A 403 may be from a firewall. But if it is the node's own, as for a blocked release, it says
     # nothing about the host.
-    is_refused_by_node = is_own_error and status < 500
+    is_refused_by_node = is_own_error and status < 500 and status != DO_NOT_RETRY
     if status < 400 or status == 404 or is_refused_by_node:
         report.failed_urls.discard(url)
     else:

@@ -16,9 +16,12 @@ import msgspec
 from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import base_path, header
 from dpip.base.handlers.responses import NOT_CACHED, ErrorResponse
+from dpip.base.http.addresses import is_loopback
 from dpip.base.http.errors import OWN_ERROR
 from dpip.base.secrets.url_secrets import hide_urls
-from dpip.ipc.relay_protocol import RELAY
+from dpip.cache.outages import HostLost
+from dpip.ipc.relay_protocol import DO_NOT_RETRY, RELAY
+from dpip.node.access.access_control import is_proxied
 from dpip.simple.repository import CredentialsRequired, UpstreamUnavailable, status_of
 from dpip.simple.server import agent_of
 
@@ -54,6 +57,12 @@ class PoetryCredentialsRequired(DpipError):
     slug = "poetry-login-required"  # Scripts rely on this name.
     http_status = 409
     default_hint = "run `dpip join`, or put a token for this host into ~/.netrc"
+
+
+class _FinalOutage(UpstreamUnavailable):
+    """An outage that will not end while a tool retries."""
+
+    http_status = DO_NOT_RETRY
 
 
 def error_response(
@@ -120,14 +129,25 @@ async def explaining_outages(
         raise explained from None
 
 
-def stopping_poetry(error: DpipError, request: Request) -> DpipError:
-    """Return the error that the client of a request gets in place of `error`.
-
-    poetry takes 401, 403 and 404 to mean that a source does not have a project, and goes on to the
-    next one, where a stranger may own the name. It sends its credentials without being asked for
-    them, so it has no use for a 401.
-    """
-    goes_on = agent_of(request).ignores_login_errors
-    if goes_on and request.method == "GET" and isinstance(error, CredentialsRequired):
+def stopping_tool(error: DpipError, request: Request) -> DpipError:
+    """Return the error that the client of a request gets in place of `error`."""
+    agent = agent_of(request)
+    # poetry takes 401, 403 and 404 to mean that a source does not have a project, and goes on to
+    # the next one, where a stranger may own the name. It sends its credentials without being asked
+    # for them, so it has no use for a 401.
+    goes_on = agent.ignores_login_errors and request.method == "GET"
+    if goes_on and isinstance(error, CredentialsRequired):
         return PoetryCredentialsRequired(error.message)
+    # pip and pdm go on to their next index after any error, and only their retries delay that.
+    # Clients on other machines keep theirs too: a load balancer may have a server that is well.
+    if agent.stops_at_page_errors and _is_from_this_machine(request):
+        if isinstance(error, HostLost):
+            return _FinalOutage(f"not available offline: {error.message}", hint=error.hint)
+        if isinstance(error, UpstreamUnavailable) and error.is_untrusted:
+            return _FinalOutage(error.message, hint=error.hint)
     return error
+
+
+def _is_from_this_machine(request: Request) -> bool:
+    client = request.get("client")
+    return client is not None and is_loopback(client[0]) and not is_proxied(request)

@@ -12,9 +12,9 @@ from dpip.base.errors import DiskFull, DpipError
 from dpip.base.handlers.requests import open_resources
 from dpip.base.handlers.responses import ErrorResponse
 from dpip.base.system.files import NO_SPACE
-from dpip.ipc.relay_protocol import PASS_THROUGH
+from dpip.ipc.relay_protocol import DO_NOT_RETRY, PASS_THROUGH
 from dpip.node.access.access_control import HostNotAllowed
-from dpip.node.access.error_answers import error_response, stopping_poetry
+from dpip.node.access.error_answers import error_response, stopping_tool
 from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
 from dpip.simple.server import STALE
 
@@ -100,12 +100,13 @@ class RequestMonitor:
                 # reason.
                 refused = error
             else:
-                error = stopping_poetry(error, request)
+                error = stopping_tool(error, request)
                 await deliver(await self._error_response(error, request))
         finally:
             seconds = time.perf_counter() - began
             log.debug("%s %s: HTTP %d in %.3f s", request.method, path, status, seconds)
-            failed = broke_off or (status >= 500 and refused is not None)
+            is_fault = status >= 500 or status == DO_NOT_RETRY
+            failed = broke_off or (is_fault and refused is not None)
             segment = path[1:].partition("/")[0]
             route = segment if segment in self._routes else "other"
             self._stats.count(route, status, seconds, failed=failed)

@@ -81,6 +81,7 @@ class SnapshotFallback:
 
     async def _has_host(self, request: ToolRequest) -> bool:
         """Return whether the host is reachable. Then its own answer counts, even if that is 404."""
+        await self.connections.look_again(request)
         if self.connections.is_down(request):
             return False
         return await self.connections.health(request).accepts_connections()
