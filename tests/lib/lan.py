@@ -126,6 +126,13 @@ class Network:
         subprocess.run(["nsenter", f"-t{pid}", "-u", "hostname", name], check=True)
         return LanMachine(home, home, environ, pid, address, dpip_command=("dpip",))
 
+    def set_names(self, addresses: Mapping[str, str | None]) -> None:
+        """Let host names lead to addresses on all machines, or with None to nothing."""
+        lines = self._hosts.read_text().splitlines()
+        kept = [line for line in lines if line.split()[1] not in addresses]
+        added = [f"{address} {name}" for name, address in addresses.items() if address]
+        self._hosts.write_text("".join(f"{line}\n" for line in kept + added))
+
     def _behind(self, router: int) -> int:
         """Start a machine to which nobody has a route, and which has the address of its router."""
         pid = self._boot()

@@ -309,10 +309,10 @@ class HostHealth:
         if await look.connects_within(self._timeouts.new_attempt) or self.is_worth_asking:
             return
         self.last_connect_failed = True
-        proxy = settings.proxy_for(url)[0]
-        _, host, port = origin_of(proxy or url)
-        cause = f"cannot connect to {'the proxy ' if proxy else ''}{host}:{port}"
-        error = NoResponse(f"{origin_of(url).host} cannot be reached: {cause}", retry_after=0)
+        cause = f"cannot connect to {_authority(url)}"
+        if proxy := settings.proxy_for(url)[0]:
+            cause += f" through the proxy {_authority(proxy)}"
+        error = NoResponse(cause, retry_after=0)
         error.cause = cause
         raise error
 
@@ -389,3 +389,8 @@ class HostHealth:
         # To ask a host that has accepted connections all along would take as long as last time.
         is_recent = time.monotonic() - self._failed_at < UNRESPONSIVE_FOR
         self._may_be_back = not (self._has_timed_out and is_recent)
+
+
+def _authority(url: str) -> str:
+    _, host, port = origin_of(url)
+    return f"{host}:{port}"

@@ -1,0 +1,145 @@
+"""What a node's HTTP client keeps from one request to the next, when the network changes."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+import threading
+import time
+from collections.abc import Awaitable, Callable
+
+import aiohttp
+import pytest
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.timeouts import patient
+from tests.lib.waiting import until_async
+
+from dpip.base.http.async_transport import AsyncPool, AsyncTransport
+from dpip.base.http.connection_settings import ConnectionSettings
+from dpip.base.http.pauses import Pauses
+from dpip.base.http.urls import origin_of
+
+Ask = Callable[..., Awaitable[int]]
+
+
+class Laptop:
+    """A client of `index`, for which every name leads to `address`."""
+
+    def __init__(self, index: FixtureIndex) -> None:
+        self.address = "127.0.0.1"
+        self.lookups = 0
+        self.pauses = Pauses()
+        self.port = origin_of(index.url).port
+        self.url = f"http://index.example:{self.port}/simple/"
+
+    def look_up(self, *_: object, **__: object) -> object:
+        self.lookups += 1
+        return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", (self.address, 0))]
+
+    def run(self, story: Callable[[Ask], Awaitable[None]], **timeouts: float) -> None:
+        async def main() -> None:
+            pool = AsyncPool(patient(**timeouts))
+            transport = AsyncTransport(
+                self.url, ConnectionSettings(), timeout=3600, pool=pool, pauses=self.pauses
+            )
+
+            async def ask(data: bytes | None = None) -> int:
+                async with await transport.request(self.url, {}, data=data) as response:
+                    await response.read()
+                    return response.status
+
+            try:
+                await story(ask)
+            finally:
+                await transport.aclose()
+
+        asyncio.run(main())
+
+
+@pytest.fixture
+def laptop(index: FixtureIndex, monkeypatch: pytest.MonkeyPatch) -> Laptop:
+    made = Laptop(index)
+    monkeypatch.setattr(socket, "getaddrinfo", made.look_up)
+    return made
+
+
+def test_an_address_that_has_failed_is_not_kept(laptop: Laptop) -> None:
+    async def story(ask: Ask) -> None:
+        laptop.address = "127.0.0.2"
+        with pytest.raises(aiohttp.ClientConnectorError):
+            await ask()
+        laptop.address = "127.0.0.1"
+        assert [await ask(), await ask()] == [200, 200]
+        assert laptop.lookups == 2
+
+    laptop.run(story)
+
+
+def test_no_request_fails_because_of_an_old_address(laptop: Laptop, index: FixtureIndex) -> None:
+    async def story(ask: Ask) -> None:
+        with FixtureIndex(host="127.0.0.2", port=laptop.port) as old:
+            laptop.address = old.host
+            await ask()
+            # This ends the open connection.
+            old.switches.hangs_up = True
+        laptop.address = "127.0.0.1"
+        assert await ask() == 200
+
+    laptop.run(story)
+    assert len(index.requests) == 1
+
+
+def test_an_address_that_drops_packets_is_left(laptop: Laptop) -> None:
+    """A full queue of connections looks like that."""
+
+    async def story(ask: Ask) -> None:
+        laptop.address = "127.0.0.2"
+        asking = asyncio.ensure_future(ask())
+        await until_async(lambda: laptop.lookups >= 2)
+        laptop.address = "127.0.0.1"
+        assert await asking == 200
+
+    with socket.socket() as silent, socket.socket() as waiting:
+        silent.bind(("127.0.0.2", laptop.port))
+        silent.listen(0)
+        waiting.connect(("127.0.0.2", laptop.port))
+        laptop.run(story, silent_connection=0.1)
+
+
+def test_a_slow_host_answers_the_first_request(laptop: Laptop, index: FixtureIndex) -> None:
+    first, second = threading.Event(), threading.Event()
+
+    async def story(ask: Ask) -> None:
+        await ask()
+        index.requests.clear()
+        index.switches.gate = first
+        asking = asyncio.ensure_future(ask())
+        await until_async(lambda: index.requests)
+        index.switches.gate = second
+        await until_async(lambda: len(index.requests) >= 2)
+        first.set()
+        assert await asking == 200
+
+    try:
+        laptop.run(story, silent_connection=0.5)
+    finally:
+        second.set()
+    # A host that has accepted a new connection is only slow, and gets no third request.
+    assert len(index.requests) == 2
+
+
+def test_a_wake_drops_all_that_was_kept(
+    laptop: Laptop, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def story(ask: Ask) -> None:
+        with FixtureIndex(host="127.0.0.2", port=laptop.port) as old:
+            laptop.address = old.host
+            await ask()
+            laptop.address = "127.0.0.1"
+            await ask()
+            now = time.time
+            monkeypatch.setattr(time, "time", lambda: now() + 3600)
+            await ask()
+            assert (len(old.requests), len(index.requests)) == (2, 1)
+
+    laptop.run(story)
