@@ -9,6 +9,7 @@ without dpip. `tests/faults/laptop_day.py` has the steps. The node has its usual
 from __future__ import annotations
 
 import argparse
+import contextlib
 import os
 import sys
 import tempfile
@@ -43,6 +44,7 @@ def main() -> int:
         measured: dict[str, list[Step]] = defaultdict(list)
         for _ in range(rounds):
             with (
+                contextlib.redirect_stdout(sys.stderr),
                 tempfile.TemporaryDirectory() as folder,
                 laptop_day(Path(folder), tool, VARIABLES) as day,
             ):

@@ -82,6 +82,16 @@ def test_a_tool_neither_retries_nor_goes_on_to_its_next_index(
     assert b'dpip_errors_total{error="upstream-unavailable"} 2.0' in running.ask("/metrics").body
 
 
+def test_uv_fails_at_once_under_dpip_run_too(machine: Machine, index: FixtureIndex) -> None:
+    machine.environ |= expiring(outage=0) | {"UV_DEFAULT_INDEX": index.url}
+    index.stop()
+    install = ("run", "--", require("uv"), "pip", "install", "lamp")
+    machine.dpip(*install, code=2)
+    said = machine.dpip(*install, code=2).stderr
+    assert "424 not available offline" in said
+    assert "retries" not in said
+
+
 def test_the_first_request_after_an_outage_succeeds(
     running: LocalNode, index: FixtureIndex
 ) -> None:

@@ -401,6 +401,9 @@ class RelayedPages:
 
 async def _is_reachable(client: ToolClient) -> bool:
     """Return whether a host accepts connections. Raises at once if it is known to be absent."""
+    if client.health.is_down and client.health.last_connect_failed:
+        # The request that has just failed has tried that.
+        return False
     await client.health.fail_if_absent()
     return await client.health.accepts_connections()
 
