@@ -28,7 +28,7 @@ from yarl import URL
 
 from dpip.base import debug_log
 from dpip.base.http.connection_settings import ConnectionSettings, from_environment
-from dpip.base.http.connector import Attempt, Connector
+from dpip.base.http.connector import Connector, SendAttempt
 from dpip.base.http.credentials import Credentials, RenewedCredentials
 from dpip.base.http.errors import BadAnswer, HostPaused, Unreachable
 from dpip.base.http.host_lookup import HostLookup
@@ -286,7 +286,7 @@ class AsyncTransport:
         with debug_log.TimedRequest(method, url, route) as logged:
             response = await send_despite_silence(
                 lambda: self.pool.session.request(method, target, headers=sent, **options),
-                Attempt(next_host, guard if needs_guard else None),
+                SendAttempt(next_host, guard if needs_guard else None),
                 self.pool.timeouts.silent_connection,
                 may_repeat=lambda: method == "GET" and not pause.remaining(),
             )

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 
 @dataclass(slots=True)
-class Attempt:
+class SendAttempt:
     """One try to send a request. `host` is the one that is connected to, so it may be a proxy."""
 
     host: str
@@ -42,7 +42,7 @@ class Attempt:
         return self.is_connecting or self.has_reused_connection
 
 
-current_attempt: ContextVar[Attempt] = ContextVar("current_attempt")
+current_attempt: ContextVar[SendAttempt] = ContextVar("current_attempt")
 """A context variable, because aiohttp tells no resolver or socket factory about the request."""
 
 
@@ -91,7 +91,7 @@ class Connector(aiohttp.TCPConnector):
             if attempt.guard is not None:
                 attempt.guard.refused = None
 
-    async def _keep_if_usable(self, connection: Connection, attempt: Attempt) -> bool:
+    async def _keep_if_usable(self, connection: Connection, attempt: SendAttempt) -> bool:
         """Return whether an attempt may use a connection, and close it if not."""
         attempt.is_connecting = False
         opened_at = self._opened_at.get(connection.protocol)

@@ -13,29 +13,29 @@ from typing import TYPE_CHECKING, NamedTuple
 import aiohttp
 
 from dpip.base.http import network_changes
-from dpip.base.http.connector import Attempt, current_attempt
+from dpip.base.http.connector import SendAttempt, current_attempt
 from dpip.base.http.errors import PrivateAddress
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    Send = Callable[[], Awaitable[aiohttp.ClientResponse]]
+    Request = Callable[[], Awaitable[aiohttp.ClientResponse]]
 
 
 class _Running(NamedTuple):
-    attempt: Attempt
+    attempt: SendAttempt
     task: asyncio.Task[aiohttp.ClientResponse]
 
 
 async def send_despite_silence(
-    send: Send, attempt: Attempt, patience: float, may_repeat: Callable[[], bool]
+    request: Request, attempt: SendAttempt, patience: float, may_repeat: Callable[[], bool]
 ) -> aiohttp.ClientResponse:
-    """Return the response of `send`, or raise its error.
+    """Return the response of `request`, or raise its error.
 
     It is called again after each `patience` seconds in which the latest attempt may have been cut
     off, if `may_repeat` returns true then.
     """
-    first = latest = _start(send, attempt)
+    first = latest = _start(request, attempt)
     winner = None
     try:
         while winner is None:
@@ -52,7 +52,7 @@ async def send_despite_silence(
                 network_changes.forget(attempt.host, latest.attempt.began)
                 if latest is not first:
                     _abandon(latest.task)
-                latest = _start(send, Attempt(attempt.host, attempt.guard))
+                latest = _start(request, SendAttempt(attempt.host, attempt.guard))
         return winner.task.result()
     finally:
         for running in (first, latest):
@@ -60,11 +60,11 @@ async def send_despite_silence(
                 _abandon(running.task)
 
 
-def _start(send: Send, attempt: Attempt) -> _Running:
+def _start(request: Request, attempt: SendAttempt) -> _Running:
     async def run() -> aiohttp.ClientResponse:
         current_attempt.set(attempt)
         try:
-            return await send()
+            return await request()
         except (aiohttp.ClientError, OSError, PrivateAddress):
             network_changes.forget(attempt.host)
             raise
