@@ -153,6 +153,7 @@ class ToolClient(PageClient):
         if answer is not IndexAnswer.UNUSABLE:
             raise IndexRefusal(name, response, answer)
         failure = IndexFailure(response)
+        self.health.note_portal()
         # Without a stored page, the URL may just as well belong to no index at all.
         failure.is_host_failure = stored is not Stored.NO_PAGE
         if failure.is_host_failure:
@@ -409,6 +410,9 @@ class RelayedPages:
 
 async def _is_reachable(client: ToolClient) -> bool:
     """Return whether a host accepts connections. Raises at once if it is known to be absent."""
+    if client.health.is_down and client.health.last_connect_failed:
+        # The request that has just failed has tried that.
+        return False
     await client.health.fail_if_absent()
     return await client.health.accepts_connections()
 
