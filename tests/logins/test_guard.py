@@ -296,3 +296,41 @@ def test_outdated_needs_no_proof_for_a_file_that_is_pinned_by_hash(office: Offic
     done = office.run("outdated")
     assert (done.returncode, "is released" in done.stdout) == (9, False)
     assert "Checked 1 of 2 packages" in done.stdout
+
+
+def test_the_only_index_is_named_if_it_shows_nothing(office: Office) -> None:
+    office.hide("404")
+    require(office, PRIVATE, option="--index-url")
+    office.assert_stopped(office.run("resolve"), office.company.url, HOW_TO_LOG_IN)
+
+
+def test_a_login_for_the_node_replaces_the_redirect_that_it_has_stored(office: Office) -> None:
+    office.hide("redirect")
+    office.machine.dpip("config", "set", "index_url", office.company.url)
+    require(office, PRIVATE, option="--index-url", url=PYPI)
+    assert office.run("resolve").returncode == 2
+    netrc = f"machine 127.0.0.1 login {USER} password {PASSWORD}\n"
+    (office.machine.home / ".netrc").write_text(netrc)
+    assert f"{PRIVATE}==1.0" in office.run("resolve").stdout
+
+
+def test_a_stored_redirect_of_upstream_needs_a_proof_in_an_outage(office: Office) -> None:
+    office.hide("redirect")
+    office.machine.dpip("config", "set", "index_url", office.company.url)
+    office.machine.write({"requirements.txt": f"{PRIVATE}==9.0\n"})
+    assert office.run("outdated").returncode == 9
+    office.company.switches.hangs_up = True
+    office.company.stop()
+    done = office.run("resolve")
+    assert (done.returncode, HOW_TO_LOG_IN in done.stderr) == (2, True)
+
+
+def test_an_outage_of_the_list_ends_no_proof(office: Office) -> None:
+    require(office, "lamp")
+    assert office.run("resolve").returncode == 0
+    for proof in office.machine.home.rglob(f"{Home.index_proofs.name}/*"):
+        os.utime(proof, (0, 0))
+    office.company.script = lambda seen: Reply(500) if seen.path == "/simple/" else None
+    assert office.run("resolve").returncode == 0
+    done = office.machine.dpip("resolve", "--no-cache", "-r", "requirements.txt", code=2)
+    assert "500" in done.stderr

@@ -97,6 +97,12 @@ def uv_keyring(office: Office) -> None:
     keyring_command(office)
 
 
+def uv_user_in_variable(office: Office) -> None:
+    uv_project(office, more='[tool.uv]\nkeyring-provider = "subprocess"\n')
+    office.machine.environ["UV_INDEX_ACME_USERNAME"] = USER
+    keyring_command(office)
+
+
 def uv_beside_poetrys_upload_address(office: Office) -> None:
     uv_project(office)
     settings = office.machine.home / "poetry"
@@ -111,6 +117,7 @@ WAYS: list[Callable[[Office], None]] = [
     poetry_user_in_variable,
     poetry_name_with_dot,
     uv_keyring,
+    uv_user_in_variable,
     uv_beside_poetrys_upload_address,
 ]
 
@@ -247,3 +254,11 @@ def test_outdated_stops_for_the_usual_login_of_poetry(office: Office) -> None:
     done = office.machine.dpip("outdated", code=9)
     office.assert_stopped(done, "could not be checked", "poetry config repositories.acme")
     assert not office.company.requests
+
+
+def test_one_projects_login_does_not_stop_another(office: Office) -> None:
+    hidden = office.company.url_with(USER, "${TOKEN}")
+    files = {"a.txt": f"-i {hidden}\n{PRIVATE}\n", "b.txt": f"-i {office.company.url}\n{PRIVATE}\n"}
+    office.machine.write(files)
+    output = office.machine.dpip("prefetch", *files, code=1).stdout
+    assert ("a.txt: missing" in output, "b.txt: stored" in output) == (True, True)

@@ -27,12 +27,12 @@ from dpip.base.http.async_transport import AsyncPool, AsyncTransport, is_for_str
 from dpip.base.http.connection_settings import Identity
 from dpip.base.http.credentials import RenewedCredentials
 from dpip.base.http.pauses import Pauses
-from dpip.base.http.urls import filename_in, index_root, without_credentials
+from dpip.base.http.urls import filename_in, index_root, is_in_index, without_credentials
 from dpip.base.pip.indexes import is_public_index
 from dpip.base.pip.program import configuration
 from dpip.cache.outages import HostHealth
 from dpip.cache.sharing import UpstreamSharing, has_token
-from dpip.cache.stored_pages import stored_page
+from dpip.cache.stored_pages import note_redirect, stored_page
 from dpip.cache.upstream_index import upstream_of
 from dpip.simple.answers import Stored
 from dpip.simple.client import Fetched, IndexClient
@@ -151,7 +151,16 @@ class ConfiguredIndex:
             client = await self.client()
             await self.health.fail_if_absent()
             fetched = await client.fetch(name, self.as_condition(known), insist=insist)
-            return self.with_sender(fetched)
+        if fetched.response is not None and not is_in_index(fetched.response.url, self.root):
+            await self._note_redirect(name)
+        return self.with_sender(fetched)
+
+    async def _note_redirect(self, name: str) -> None:
+        if self._catalog is not None and self._credentials is not None:
+            had_login = self._credentials.login_for(self.url) is not None
+            # A full disk must not keep a client from its page.
+            with contextlib.suppress(DpipError):
+                await note_redirect(self._catalog, name, had_login=had_login)
 
     def _stored_page(self, name: str) -> Stored:
         if self._catalog is None:

@@ -44,6 +44,23 @@ async def note_login(catalog: Catalog, index_url: str, name: str, response: Page
         await asyncio.wrap_future(catalog.delete_mark(key))
 
 
+async def note_redirect(catalog: Catalog, name: str, *, had_login: bool) -> None:
+    """Keep whether the request that an index has redirected to a page has had a login."""
+    if had_login != was_redirected_with_login(catalog, name):
+        key = _redirect_mark(name)
+        change = catalog.set_mark(key, "yes") if had_login else catalog.delete_mark(key)
+        await asyncio.wrap_future(change)
+
+
+def was_redirected_with_login(catalog: Catalog, name: str) -> bool:
+    """Return what `note_redirect` has kept for a project of upstream."""
+    return bool(catalog.get_mark(_redirect_mark(name)))
+
+
+def _redirect_mark(name: str) -> str:
+    return f"redirected with login {name}"
+
+
 def _has_needed_login(response: PageResponse, index_url: str) -> bool:
     return response.has_credentials and origin_of(response.url).host == origin_of(index_url).host
 

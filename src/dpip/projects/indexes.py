@@ -114,6 +114,8 @@ def _known_login(index: NamedIndex, environ: Mapping[str, str]) -> KnownLogin | 
         if reason := why_not_understood(path):
             return KnownLogin(f"{path} cannot be read: {reason}", "mend that file")
     in_variables = tool.login(index, environ)
+    if in_variables and not in_variables[1]:
+        return None  # The keyring may have the password, or the user name is a token.
     if not (in_variables or tool.stored_login(index, environ)):
         return None
     name, url = shlex.quote(index.name), shlex.quote(without_credentials(index.url))

@@ -17,15 +17,18 @@ class LoginNeeded(UsageError):
     slug = "login-needed"
 
     @classmethod
-    def for_denial(cls, index: str, name: str, open_indexes: Sequence[str]) -> LoginNeeded:
+    def for_denial(
+        cls, index: str, name: str, open_indexes: Sequence[str], failure: str | None
+    ) -> LoginNeeded:
         """Return the error for a project that an index without a proof has not shown.
 
-        `open_indexes` is the present value of the setting `indexes_without_login`.
+        `open_indexes` is the present value of the setting `indexes_without_login`. `failure` is
+        the error of the request for the index's list of projects, if there was one.
         """
         value = shlex.quote(",".join([*open_indexes, index]))
         return cls(
             f"{index} has shown neither {name} nor anything else without a login, so dpip takes"
-            f" {name} from no other index",
+            f" {name} from no other index" + (f" ({failure})" if failure else ""),
             hint="add its login to ~/.netrc, to its URL or with `uv auth login`; if it needs none,"
             f" run `dpip config set indexes_without_login {value}`",
         )

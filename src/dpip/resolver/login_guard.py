@@ -10,7 +10,7 @@ shows that it works without one. The *proof* is one of these, read without a log
   meanwhile have ended, or wait for a proof themselves.
 
 A proof is remembered in a small file for each index. That spares a request for an hour, and decides
-without a network for as long as it exists. A failed search for a proof removes it.
+without a network for as long as it exists. An index that then shows no list loses it.
 
 If dpip knows of a login that it does not send, it does not even ask that index (`missing_login`).
 
@@ -22,12 +22,13 @@ from __future__ import annotations
 import threading
 import time
 from contextlib import contextmanager, suppress
-from functools import cache, cached_property
+from functools import cache
 from hashlib import sha256
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DpipError
 from dpip.base.http.credentials import Credentials, KnownLogin
+from dpip.base.http.errors import BadAnswer, HttpFailure
 from dpip.base.http.transport import Request
 from dpip.base.http.urls import index_root, is_in_index
 from dpip.resolver.errors import LoginNeeded
@@ -74,28 +75,28 @@ class LoginGuard:
 
     Args:
         folders: Where proofs are remembered: one beside each cache of pages that the command reads.
-        has_no_logins: Returns whether the command needs no login for an index, as for PyPI.
+        is_public: Returns whether the command needs no login for an index, as for PyPI.
         open_indexes: Further indexes that need no proof, by the user's word.
-        upstream_url: The index of the node through which pages are read, with its credentials.
+        upstream_url: The index of the node through which pages are read.
         known_logins: The indexes that must not be asked without a login.
     """
 
     def __init__(
         self,
         folders: Sequence[Path],
-        has_no_logins: Callable[[str], bool],
+        is_public: Callable[[str], bool],
         open_indexes: Iterable[str] = (),
         upstream_url: str = "",
         known_logins: Mapping[str, KnownLogin] | None = None,
     ) -> None:
         self._folders = folders
-        self.has_no_logins = cache(has_no_logins)
-        self._upstream_url = upstream_url
+        self.is_public = cache(is_public)
+        self.upstream = index_root(upstream_url)
         self._known_logins = known_logins or {}
         self._open_indexes = [root for root in map(index_root, open_indexes) if root]
         self._proven = set(self._open_indexes)
-        self._searched: set[str] = set()
-        """The indexes for which neither the memory nor the list has had a proof."""
+        self._searched: dict[str, str | None] = {}
+        """The indexes for which a search has found no proof, with the error if it has failed."""
         self._denied: set[tuple[str, str]] = set()
         self._with_login: set[str] = set()
         self._running = self._waiting = 0
@@ -108,7 +109,7 @@ class LoginGuard:
         `url` is that of the index, or of a page of --find-links. It may have credentials.
         """
         index = index_root(url)
-        if index is None or self.has_no_logins(index) or credentials.is_never_sent(index):
+        if index is None or self.is_public(index) or credentials.is_never_sent(index):
             return None
         known = self._known_logins.get(index)
         if known is None and index not in self._open_indexes and credentials.unread_file:
@@ -120,22 +121,15 @@ class LoginGuard:
 
     def needs_proof(self, index: str, transport: Transport) -> bool:
         """Return whether a denial of an index cannot be believed so far."""
-        is_exempt = index in self._proven or self.has_no_logins(index)
+        is_exempt = index in self._proven or self.is_public(index)
         return not (is_exempt or transport.credentials.is_never_sent(index))
-
-    @cached_property
-    def upstream_without_login(self) -> str | None:
-        """The node's upstream, unless that needs no login or the node has one."""
-        url, root = self._upstream_url, index_root(self._upstream_url)
-        if root is None or self.has_no_logins(root) or Credentials([url]).login_for(url):
-            return None
-        return root
 
     def take_late_proofs(self) -> set[str]:
         """Return, each only once, the indexes that a page has proved after a search had failed."""
         with self._searching, self._changed:
-            late = self._proven & self._searched
-            self._searched -= late
+            late = self._proven.intersection(self._searched)
+            for index in late:
+                del self._searched[index]
         return late
 
     @contextmanager
@@ -160,11 +154,12 @@ class LoginGuard:
         """Take note of a denial, which ends an earlier proof by the page of that project."""
         self._denied.add((denial.root, denial.name))
 
-    def note_login(self, index: str) -> None:
+    def note_denial_with_login(self, index: str) -> None:
         """Take note of a denial that has come with a login, which may be unset when offline."""
         if index not in self._with_login:
             self._with_login.add(index)
-            self._remember(index, _BY_LOGIN)
+            if self._recall(index) is None:
+                self._remember(index, _BY_LOGIN)
 
     def require_proof(self, denial: Denial, transport: Transport) -> None:
         """Raise LoginNeeded unless a denial is believed. May wait for other lookups."""
@@ -178,27 +173,34 @@ class LoginGuard:
             self._waiting -= 1
         with self._searching:
             if index not in self._proven and index not in self._searched:
-                if self._finds_proof(denial, transport):
-                    self._prove(index)
-                else:
-                    self._searched.add(index)
-        if index not in self._proven:
-            raise LoginNeeded.for_denial(index, denial.name, self._open_indexes)
+                self._search(denial, transport)
+            if index not in self._proven:
+                failure = self._searched[index]
+                raise LoginNeeded.for_denial(index, denial.name, self._open_indexes, failure)
 
-    def _finds_proof(self, denial: Denial, transport: Transport) -> bool:
-        """Return whether a proof is remembered, or the index shows its list of projects."""
+    def _search(self, denial: Denial, transport: Transport) -> None:
+        """Look for a proof in the memory, and then in the list of projects."""
         index, remembered = denial.root, self._recall(denial.root)
         if remembered is not None and (index, remembered.evidence) in self._denied:
             remembered = None
+        is_of_proof = remembered is not None and remembered.evidence != _BY_LOGIN
+        failure = None
         if denial.is_stored:
-            return remembered is not None
-        if remembered and remembered.evidence != _BY_LOGIN and 0 <= remembered.age < PROOF_LIFETIME:
-            return True
-        if _shows_list(index, transport):
-            self._remember(index, _BY_LIST)
-            return True
-        self._forget(index)
-        return False
+            has_proof = remembered is not None
+        elif remembered and is_of_proof and 0 <= remembered.age < PROOF_LIFETIME:
+            has_proof = True
+        else:
+            try:
+                has_proof = _shows_list(index, transport)
+            except DpipError as error:
+                # An outage says nothing about logins, so an older proof still holds.
+                has_proof, failure = is_of_proof, error.message
+            else:
+                self._remember(index, _BY_LIST if has_proof else None)
+        if has_proof:
+            self._prove(index)
+        else:
+            self._searched[index] = failure
 
     def _prove(self, index: str) -> None:
         with self._changed:
@@ -211,11 +213,14 @@ class LoginGuard:
         # The URL may have a token in its path.
         return [folder / sha256(index.encode()).hexdigest() for folder in self._folders]
 
-    def _remember(self, index: str, evidence: str) -> None:
+    def _remember(self, index: str, evidence: str | None) -> None:
         for path in self._paths(index):
             with suppress(OSError):
-                path.parent.mkdir(mode=0o700, exist_ok=True)
-                path.write_text(evidence, "utf-8")
+                if evidence is None:
+                    path.unlink()
+                else:
+                    path.parent.mkdir(mode=0o700, exist_ok=True)
+                    path.write_text(evidence, "utf-8")
 
     def _recall(self, index: str) -> _Remembered | None:
         for path in self._paths(index):
@@ -224,21 +229,21 @@ class LoginGuard:
                     return _Remembered(evidence, time.time() - path.stat().st_mtime)
         return None
 
-    def _forget(self, index: str) -> None:
-        for path in self._paths(index):
-            with suppress(OSError):
-                path.unlink()
-
 
 def _shows_list(index: str, transport: Transport) -> bool:
-    """Return whether an index lists a project without a login. The rest of the list is not read."""
+    """Return whether an index lists a project without a login. The rest of the list is not read.
+
+    Raises DpipError if the index is out of order.
+    """
 
     def refuse_other_place(_response: Response, target: str) -> None:
         if not is_in_index(target, index):
             raise LoginNeeded(f"{index} redirects its list of projects")
 
     request = Request(index, _LIST_HEADERS, check_redirect=refuse_other_place)
-    with suppress(DpipError), transport.send(request) as response:
+    with suppress(LoginNeeded, BadAnswer), transport.send(request) as response:
+        if response.status >= 500 or response.status == 429:
+            raise HttpFailure(index, response.status)
         if response.status != 200 or transport.has_sent_login(response):
             return False
         start = b""

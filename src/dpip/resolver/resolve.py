@@ -15,6 +15,7 @@ The last two are imported on first use: most resolves meet no direct reference, 
 
 from __future__ import annotations
 
+from contextlib import contextmanager
 from functools import cached_property
 from time import monotonic
 from typing import TYPE_CHECKING, Any
@@ -50,7 +51,7 @@ from dpip.resolver.search.sources import sources_of
 from dpip.simple.names import project_from_filename
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Sequence
+    from collections.abc import Callable, Iterable, Iterator, Sequence
     from pathlib import Path
 
     from dpip.base.git.sources import GitSource
@@ -63,7 +64,6 @@ if TYPE_CHECKING:
         FactRequest,
         Facts,
         PackageSource,
-        UnavailableFact,
     )
     from dpip.resolver.search.report import Explanation
     from dpip.resolver.search.result import Pin
@@ -252,13 +252,15 @@ class Resolver:
         further = tuple(map(self._naming_hiding_indexes, explanation.further))
         return replace(explanation, hints=(*hints, *explanation.hints), further=further)
 
-    def pinned_page(self, name: str, hashes: Iterable[str]) -> ProjectPage | UnavailableFact:
-        """Return a project's page after LoginNeeded, with only the files of some SHA-256 hashes.
-
-        Raises DpipError, and LoginNeeded again if no index has such a file.
-        """
-        config = replace(self.config, pinned_files=frozenset((name, digest) for digest in hashes))
-        return ProjectPages(config, self.transport, self.cache, self.now).project(name)
+    @contextmanager
+    def with_pinned(self, files: Iterable[tuple[str, str]]) -> Iterator[Resolver]:
+        """Yield a resolver with the same connections and cache, and these `pinned_files`."""
+        config = replace(self.config, pinned_files=frozenset(files))
+        other = Resolver(config, self.cache, self._directory, self.now, transport=self.transport)
+        try:
+            yield other
+        finally:
+            other.facts.close()
 
     def with_locked_hashes(self, page: ProjectPage, request: ResolveRequest) -> ProjectPage:
         """Return a page with a SHA-256 for the files that a request pins with hashes.

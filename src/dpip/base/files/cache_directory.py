@@ -14,7 +14,7 @@ TYPE_CHECKING = False
 if TYPE_CHECKING:
     from typing import Any
 
-SCHEMA = 4
+SCHEMA = 5
 """Raise it also when a parser changes what it accepts: records of metadata never expire."""
 FILE_NAME = f"resolve-{SCHEMA}.sqlite"
 MAX_LIFETIME = 3600.0

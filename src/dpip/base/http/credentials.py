@@ -70,7 +70,7 @@ class Login(NamedTuple):
 
 
 class KnownLogin(NamedTuple):
-    """That the user has a login for an index, and what to say if it is not sent."""
+    """A login that the user has for an index: what to say if it is not sent."""
 
     why: str
     """Why it may not be sent, as a sentence."""
@@ -300,6 +300,10 @@ class RenewedCredentials:
         if authorization is not None:
             self._on_use()
         return authorization
+
+    def login_for(self, url: str) -> str | None:
+        """Return what `find` does, unless that is no login."""
+        return self._credentials.login_for(url)
 
     def ask_keyring(self, url: str) -> str | None:
         """Return the Authorization value for a second attempt, after a 401."""

@@ -28,19 +28,19 @@ def login_guard(
 ) -> LoginGuard:
     """Return the guard of a command that reads pages from the resolver's cache, the node, or both.
 
-    `upstream_url` is that of the node, with its credentials. `known_logins` is from the function of
+    `upstream_url` is that of the node. `known_logins` is from the function of
     that name in `projects/indexes.py`.
     """
     folders = [cache_directory / Home.index_proofs.name] if cache_directory else []
     if node_url:
         folders.append(Home(settings.home).index_proofs)
 
-    def has_no_logins(index: str) -> bool:
+    def is_public(index: str) -> bool:
         if is_open_to_anybody(index) or PublicHosts(settings.public_hosts).lists(index):
             return True
         # The node has the tokens for itself and for its team's server.
         return node_url is not None and bool(own_urls(settings)._replace(node=node_url).find(index))
 
     return LoginGuard(
-        folders, has_no_logins, settings.indexes_without_login, upstream_url, known_logins
+        folders, is_public, settings.indexes_without_login, upstream_url, known_logins
     )

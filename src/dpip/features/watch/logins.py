@@ -55,6 +55,7 @@ def index_logins(
             continue
         roots.add(root)
         if "${" not in url and (login := split_credentials(url)[1]):
+            known.pop(root, None)
             logins[root] = Login(*login, logins.get(root, Login()).authenticate)
         elif "${" in url and root in known and not is_named:
             hint = f"if you trust it, run `dpip outdated -r {project.path}`"

@@ -42,6 +42,7 @@ from dpip.features.watch.findings import (
 from dpip.node.for_commands.page_explanation import explain_page, outcomes
 from dpip.node.index.extended_pages import ExtendedPages
 from dpip.node.interfaces.service import Service
+from dpip.node.relay.pages import is_anonymous
 from dpip.simple.answers import LOGIN_HINT, IndexAnswer, IndexResponse, Stored, judge
 from dpip.simple.page import Freshness, PageRequest
 from dpip.simple.repository import ProjectExcluded, ProjectNotFound
@@ -196,8 +197,9 @@ class WatchService(Service):
                 await self._go_past(search, index, record, this)
                 findings = [await self._absence(locked, index.key, None)]
             else:
-                findings = await self._on_page(locked, await self._stored_page(index.key, name))
-                if not (index.has_login or _is_absence(findings)):
+                page = await self._stored_page(index.key, name)
+                findings = await self._on_page(locked, page)
+                if is_anonymous(page.content) and not _is_absence(findings):
                     this.open_pages[root] = name
                 if not (_is_absence(findings) and locked.searches_all):
                     return search.result(findings)
@@ -330,7 +332,7 @@ class WatchService(Service):
         if page.is_stale or page.is_outage:
             raise _Unchecked(NO_ANSWER)
         if page.answered_by == BY_REDIRECT and (
-            doubt := self._judge_denial(search, upstream.root, this, has_login=has_login)
+            doubt := self._judge_denial(search, upstream.root, this, has_login=False)
         ):
             if not locked.hashes:
                 raise _Unchecked(doubt)

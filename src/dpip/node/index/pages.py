@@ -27,6 +27,7 @@ from dpip.cache.pages.clients import ConfiguredClient, NoCredentials, NodeClient
 from dpip.cache.pages.freshness import FreshnessPolicy
 from dpip.cache.pages.nearest import NearestPages
 from dpip.cache.pages.writes import PageWrites
+from dpip.cache.stored_pages import was_redirected_with_login
 from dpip.node.index.deleted_files import DeletedFiles
 from dpip.node.index.unlisted_files import UnlistedFiles
 from dpip.node.index.young_files import YoungFiles
@@ -151,17 +152,22 @@ class Pages:
             cache = self.of_source(self._index.routes().source_of(request.name))
         else:
             cache = self.of_index(index_url)
-        page = await self.filter(cache.get(request), index_url, request)
-        return self._with_origin(page) if cache is self.upstream else page
+        return await self.filter(cache.get(request), index_url, request)
 
     def _with_origin(self, page: Page) -> Page:
-        """Return a page of upstream with how it has come, for the guard against missed logins."""
+        """Mark a page that upstream has sent or redirected without a login, for commands."""
+        if (
+            page.index_url != OWN_INDEX
+            or self._index.routes().source_of(page.name) != DEFAULT_SOURCE
+        ):
+            return page
         head, root = page.content.head, self._index.upstream.root
         if head is None or head.sender or not root:
             return page
-        if not is_in_index(head.url, root):
-            return replace(page, answered_by=BY_REDIRECT)
-        return page if head.has_credentials else replace(page, answered_by=BY_UPSTREAM)
+        if is_in_index(head.url, root):
+            return page if head.has_credentials else replace(page, answered_by=BY_UPSTREAM)
+        had_login = was_redirected_with_login(self._stored.catalog, page.name)
+        return page if had_login else replace(page, answered_by=BY_REDIRECT)
 
     async def filter(self, getting: Awaitable[Page], index_url: str, request: PageRequest) -> Page:
         """Await a page of the cache of an index; return it with the files that a client gets."""
@@ -172,7 +178,7 @@ class Pages:
         # Last, so that it chooses only among the files that no rule withholds.
         for each in (*self._filters, self._available):
             page = await each.apply(page, request)
-        return page
+        return self._with_origin(page)
 
     async def update(self, request: PageRequest) -> None:
         """Bring a stored page up to date. No client has asked for it, so no filter counts it."""

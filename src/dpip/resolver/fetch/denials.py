@@ -35,11 +35,11 @@ class IndexDenials:
         self._offline = offline
         self._found: dict[tuple[str, str], Denial] = {}
 
-    def of(self, index: str, name: str) -> Denial | None:
+    def last_denial(self, index: str, name: str) -> Denial | None:
         """Return the last answer of an index about a project, if that is a denial."""
         return self._found.get((index, name))
 
-    def about(self, names: Collection[str]) -> list[Denial]:
+    def denials_of(self, names: Collection[str]) -> list[Denial]:
         """Return the denials of some projects, by any index."""
         return [denial for denial in list(self._found.values()) if denial.name in names]
 
@@ -54,7 +54,7 @@ class IndexDenials:
 
     def has_login(self, index: str) -> bool:
         """Return whether a request to an index that may have logins would be sent with one."""
-        has_logins = not self.guard.has_no_logins(_root(index))
+        has_logins = not self.guard.is_public(_root(index))
         return has_logins and self._transport.credentials.login_for(index) is not None
 
     def lacks_login(self, index: str) -> bool:
@@ -82,13 +82,13 @@ class IndexDenials:
 
     def note_refusal(self, index: str, name: str, response: Response) -> Denial | None:
         """Take note of a response that is no page, and return it if it is a denial."""
-        if self.guard.has_no_logins(_root(index)) or not _is_word_of(index, response):
+        if self.guard.is_public(_root(index)) or not _is_answer_of(index, response):
             return None
         is_stored = self._is_stored(response)
         if not self._transport.has_sent_login(response):
             return self.add(index, name, is_stored=is_stored)
         if not is_stored:
-            self.guard.note_login(_root(index))
+            self.guard.note_denial_with_login(_root(index))
         return None
 
     def note_page(
@@ -98,7 +98,7 @@ class IndexDenials:
         is_stored = self._is_stored(response)
         source = response.headers.get(ANSWERED_BY) if response.is_relayed else None
         if source in {BY_UPSTREAM, BY_REDIRECT}:
-            upstream = self.guard.upstream_without_login
+            upstream = self.guard.upstream
             if upstream and source == BY_REDIRECT:
                 self.add(index, name, is_stored=is_stored, denied_by=upstream)
             elif upstream:
@@ -119,7 +119,7 @@ class IndexDenials:
 
     def _is_open_page(self, index: str, name: str, response: Response) -> bool:
         """Return whether a page has come from an index itself, without a login or a redirect."""
-        is_direct = _is_word_of(index, response) and self.of(index, name) is None
+        is_direct = _is_answer_of(index, response) and self.last_denial(index, name) is None
         return is_direct and not self._transport.has_sent_login(response)
 
     def _is_stored(self, response: Response) -> bool:
@@ -132,7 +132,7 @@ def _root(index: str) -> str:
     return index_root(index) or without_credentials(index)
 
 
-def _is_word_of(index: str, response: Response) -> bool:
+def _is_answer_of(index: str, response: Response) -> bool:
     """Return whether a response is from an index itself, and not from another source of a node."""
     is_passed_on = not response.is_relayed or response.headers.get(ANSWERED_BY) == BY_INDEX
     return is_passed_on and is_in_index(response.url, index)

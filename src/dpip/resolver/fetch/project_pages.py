@@ -126,7 +126,7 @@ class ProjectPages:
         self._seen: dict[str, ProjectPage | UnavailableFact] = {}
         """All that was returned, also from the cache."""
         self._hidden: dict[str, tuple[str, list[str]]] = {}
-        guard = config.login_guard or LoginGuard((), has_no_logins=lambda _index: True)
+        guard = config.login_guard or LoginGuard((), is_public=lambda _index: True)
         self._denials = IndexDenials(guard, transport, offline=config.offline)
         self._pinned: dict[str, set[str]] = {}
         for name, digest in config.pinned_files:
@@ -157,12 +157,30 @@ class ProjectPages:
         Raises Unreachable, HttpFailure or BadAnswer if an index fails. It does not continue with
         the next index then, because an outage must not change the result. Raises LoginNeeded.
         """
+        config = self._config
+        try:
+            page = self._look_up(key)
+        except LoginNeeded:
+            if config.refresh or config.offline or config.relay_kind is RelayKind.NONE:
+                raise
+            # The relay may have repeated an answer from before it was given the login.
+            config = replace(config, refresh=True)
+            page = ProjectPages(config, self._transport, self._cache, self._now).project(key)
+            self._expire_at(0.0)
+        return self._note_seen(key, self._kept.setdefault(key, page))
+
+    def _look_up(self, key: str) -> ProjectPage | UnavailableFact:
         name, source = split_page_key(key)
         ask = self._from_index if self._config.relay_kind is RelayKind.NONE else self._from_relay
         with self._denials.guard.looking_up():
             answers = self._believed(name, self._ask_in_order(name, source, ask))
-        page = self._kept.setdefault(key, self._merged(name, source, answers))
-        return self._note_seen(key, page)
+            page = self._merged(name, source, answers)
+            if isinstance(page, UnavailableFact) and page.cause == "not-found":
+                try:
+                    self._denials.require_proof(answers.denials)
+                except LoginNeeded as error:
+                    return replace(page, detail=f"{page.detail}: {error.message}; {error.hint}")
+        return page
 
     def require_proofs(self) -> None:
         """Raise LoginNeeded unless each denial of a project that an index has is believed.
@@ -171,7 +189,7 @@ class ProjectPages:
         """
         found = (key for key, page in self.seen().items() if isinstance(page, ProjectPage))
         names = {split_page_key(key)[0] for key in found}
-        self._denials.require_proof(self._denials.about(names))
+        self._denials.require_proof(self._denials.denials_of(names))
 
     def seen(self) -> dict[str, ProjectPage | UnavailableFact]:
         """Return the projects that have been read so far, by their `page_key`."""
@@ -212,7 +230,7 @@ class ProjectPages:
                 # The next index must not even learn a name that may be private.
                 self._denials.require_proof(denials)
             answer = ask(index, name)
-            if denial := self._denials.of(index, name):
+            if denial := self._denials.last_denial(index, name):
                 denials.append(denial)
             if isinstance(answer, bytes):
                 provider, records[index] = provider or index, answer
@@ -332,7 +350,7 @@ class ProjectPages:
     def _from_cache_if_believed(self, index: str, name: str) -> Listing:
         """Return what `_from_cache` does, unless that would have to wait for a proof."""
         answer = self._from_cache(index, name)
-        is_in_doubt = self._denials.of(index, name) and self._denials.needs_proof(index)
+        is_in_doubt = self._denials.last_denial(index, name) and self._denials.needs_proof(index)
         return _NEVER_ASKED if is_in_doubt else answer
 
     def _from_index(self, index: str, name: str) -> Listing:
@@ -414,7 +432,7 @@ class ProjectPages:
                 return self._request(index, name, key, None)
             fresh = cached._replace(fresh_until=until)
         self._denials.note_page(index, name, response, partial(_has_files, fresh.record))
-        mark = _DENIED if self._denials.of(index, name) else b""
+        mark = _DENIED if self._denials.last_denial(index, name) else b""
         fresh = fresh._replace(digest=mark + fresh.digest.removeprefix(_DENIED))
         self._store(key, fresh, cached)
         return self._use(fresh)

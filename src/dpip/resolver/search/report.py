@@ -415,7 +415,7 @@ class Wording:
             return ""
         if unavailable := candidates.missing:
             if unavailable.cause == "not-found":
-                return f"no index has a project {name}"
+                return unavailable.detail or f"no index has a project {name}"
             detail = unavailable.detail or unavailable.cause
             if detail.startswith(f"{name} "):
                 return detail  # such as "lamp is not stored"

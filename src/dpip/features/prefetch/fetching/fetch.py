@@ -108,7 +108,7 @@ def fetch(
     """
     plans: dict[int, Plan] = {}
     parts = []
-    for connection, group in by_connection(tasks).items():
+    for connection, group in _groups(tasks):
         parts.append(
             _fetch(
                 [*group.values()],
@@ -128,6 +128,22 @@ def fetch(
         tuple(line for part in parts for line in part.limits_of_locking),
         max(part.mirror_hint for part in parts),
     )
+
+
+def _groups(
+    tasks: Sequence[InstallTask],
+) -> Iterator[tuple[ConnectionSettings, dict[int, InstallTask]]]:
+    """Yield the tasks that can share their requests, each under its position.
+
+    An index that one project must not ask without its login may well be open to another.
+    """
+    for connection, connecting_alike in by_connection(tasks).items():
+        groups: dict[frozenset[str], dict[int, InstallTask]] = {}
+        for position, task in connecting_alike.items():
+            unsent = frozenset(task.needs.known_logins.keys() - task.needs.credentials.keys())
+            groups.setdefault(unsent, {})[position] = task
+        for group in groups.values() or [{}]:
+            yield connection, group
 
 
 def _fetch(

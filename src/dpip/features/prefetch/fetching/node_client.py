@@ -99,14 +99,13 @@ class PrefetchClient:
         sources: tuple[str, ...] = (),
         links: tuple[str, ...] = (),
         rule: IndexRule = FIRST_INDEX,
-        pinned_files: frozenset[tuple[str, str]] = frozenset(),
     ) -> Resolver:
         """Return a resolver that reads indexes through the node, and builds nothing.
 
         It has the credentials of these and of `sources` only: it sends them to the whole
-        host. `links` are pages of --find-links. `pinned_files` is as in `IndexConfig`.
+        host. `links` are pages of --find-links.
         """
-        key = indexes, sources, links, rule, pinned_files
+        key = indexes, sources, links, rule
         if key not in self._resolvers:
             config = IndexConfig(
                 tuple(map(self.url_of, indexes)),
@@ -117,7 +116,6 @@ class PrefetchClient:
                     if (login := self._credentials.get(index))
                 ),
                 login_guard=self.login_guard,
-                pinned_files=pinned_files,
                 # Every page must be requested, so that the node stores it.
                 refresh=True,
                 connection=self.relay.connection,
@@ -222,7 +220,8 @@ def _page(resolver: Resolver, name: str, pinned: Collection[str]) -> ProjectPage
     except LoginNeeded:
         if not pinned:
             raise
-        return resolver.pinned_page(name, pinned)
+        with resolver.with_pinned((name, digest) for digest in pinned) as for_pins:
+            return for_pins.indexes.project(name)
     return page
 
 

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from dpip.base.errors import DpipError
 from dpip.features.prefetch.concerns import in_one_line
 from dpip.features.prefetch.planning.view import IndexView
+from dpip.resolver.errors import LoginNeeded
 from dpip.resolver.search.facts import DirectReference, ProjectPage, UnavailableFact
 
 if TYPE_CHECKING:
@@ -65,14 +66,20 @@ class NodeView(IndexView):
             node.relay.named_files.add_direct(url)
         if order.has_only_links:
             order = order._replace(urls=())
-        pinned = frozenset(
-            (wanted.requirement.name, digest.removeprefix("sha256:"))
-            for wanted in given
-            for digest in wanted.hashes
-        )
-        resolver = node.resolver(order.urls, named, order.link_pages, order.rule, pinned)
+        resolver = node.resolver(order.urls, named, order.link_pages, order.rule)
         try:
             return resolver.solve(request, with_hints=False)
+        except LoginNeeded:
+            pinned = [
+                (wanted.requirement.name, digest.removeprefix("sha256:"))
+                for wanted in given
+                for digest in wanted.hashes
+            ]
+            if not pinned:
+                raise
+            with resolver.with_pinned(pinned) as for_pins:
+                resolver = for_pins
+                return resolver.solve(request, with_hints=False)
         finally:
             archives = (resolver.facts.direct(each.requirement.url) for each in given)
             on_reading(x.dependencies for x in archives if isinstance(x, DirectReference))
