@@ -6,6 +6,7 @@ from contextlib import ExitStack
 import pytest
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.scripted_index import Reply
+from tests.lib.timeouts import expiring
 from tests.lib.wheels import wheel
 from tests.logins.office import PASSWORD, PRIVATE, PYPI, USER, Office
 from tests.parity.servers import INDEX_PATHS, Servers
@@ -305,6 +306,7 @@ def test_the_only_index_is_named_if_it_shows_nothing(office: Office) -> None:
 
 
 def test_a_login_for_the_node_replaces_the_redirect_that_it_has_stored(office: Office) -> None:
+    office.machine.environ |= expiring(confirmed_page=0)
     office.hide("redirect")
     office.machine.dpip("config", "set", "index_url", office.company.url)
     require(office, PRIVATE, option="--index-url", url=PYPI)
