@@ -28,8 +28,8 @@ def test_each_tool_has_a_manual_and_names_of_its_own() -> None:
 OF_EVERY_VERSION = {
     "pip": "prefers_unyanked_in_installs trusts_cached_pages caches_only_https",
     "uv": "locks_the_asked_index uses_proxy_indexes chooses_version_before_hash prefers_unyanked"
-    " quotes_yank_reasons",
-    "poetry": "ignores_login_errors",
+    " quotes_yank_reasons stops_at_page_errors",
+    "poetry": "ignores_login_errors stops_at_page_errors",
 }
 
 

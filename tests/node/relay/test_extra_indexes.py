@@ -222,7 +222,8 @@ def test_the_resolver_goes_on_after_a_403_only_of_indexes_known_for_it(
         assert "status 403" in dpip(*argv).stderr
         known = "dpip.simple.answers.DENIES_UNKNOWN_NAMES"
         monkeypatch.setattr(known, (extra.url,))
-        assert dpip(*argv).stdout.startswith("demo==1.0")
+        # Each real one is a public host, and so needs no proof that it is open.
+        assert dpip(*argv, DPIP_PUBLIC_HOSTS=extra.origin).stdout.startswith("demo==1.0")
 
 
 def test_indexes_are_found_in_variables_arguments_and_files(tmp_path: Path) -> None:

@@ -53,7 +53,8 @@ def team_pins(databases: Databases, archives: Archives, hidden: list[str]) -> Te
     [
         ([], [OLD, YOUNG]),
         (["--deleted"], [YOUNG]),
-        (["--cache"], []),
+        (["--cache"], [OLD]),
+        (["--cache", "--deleted"], []),
         (["--cache", "--dry-run"], [OLD, YOUNG]),
     ],
 )
@@ -72,7 +73,7 @@ def test_gc_removes_only_what_its_options_name(
         )
         for is_there in (archives.has, home.catalog.is_stored):
             assert [each for each in (ACME, OLD, YOUNG) if is_there(each.sha256)] == [ACME, *cached]
-        assert home.home.repositories.exists() == bool(cached)
+        assert home.home.repositories.exists() == (YOUNG in cached)
 
 
 def test_the_limit_spares_a_mirror_whose_catalog_is_new(tmp_path: Path) -> None:
