@@ -36,7 +36,7 @@ def advised(output: str) -> str:
 @pytest.mark.full
 def test_tox_runs_after_the_advice_about_its_file_and_one_snapshot(world: AirGap) -> None:
     connected = with_tox(world.connected("connected"), "lamp")
-    said = connected.run("dpip prefetch")
+    said = connected.run("dpip prefetch -v")
     assert "note: the packages for tox.ini are not included" in said
     assert "1 project: 1 stored" in said
     assert "Added 2 packages" in connected.run(advised(said))

@@ -89,6 +89,13 @@ def tool_of(path: Path) -> Tool:
     return project_tool(path).tool
 
 
+def names_no_tool(path: Path) -> bool:
+    """Return whether a pyproject.toml has no lock file and no settings of uv, poetry or pdm."""
+    return tool_of(path) in {PIP_PROJECTS.tool, UV_PROJECTS.tool} and not _has_files_of_uv(
+        path.absolute().parent
+    )
+
+
 def _has_files_of_uv(folder: Path) -> bool:
     """Return whether a project, or its workspace, has settings or a lock file of uv."""
     root = workspace_root(folder) or folder

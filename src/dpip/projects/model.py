@@ -326,13 +326,6 @@ class ProjectTool:
         """Return the options of the tool's install command. `groups` are those that it installs."""
         return selection.options()
 
-    def named_python(self, folder: Path) -> str | None:
-        """Return the version of Python that a project chooses; "" if the project leaves it open.
-
-        None means that the tool's projects have no key for a version.
-        """
-        return None
-
     def may_confuse_sources(self, indexes: Indexes, team: Invitation) -> bool:
         """Return whether a project that names a team's index asks others for private names, too."""
         return False

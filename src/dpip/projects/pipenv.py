@@ -54,9 +54,5 @@ class _Pipenv(ProjectTool):
         command = "pipenv", "sync" if path.name == PIPENV.lock_name else "install"
         return [(*command, "--dev"), command]
 
-    def named_python(self, folder: Path) -> str:
-        requires = table(read_toml(folder / PIPENV.project_file), "requires")
-        return str(requires.get("python_full_version") or requires.get("python_version") or "")
-
 
 PIPENV_PROJECTS = _Pipenv()

@@ -47,17 +47,21 @@ class _Poetry(Tool):
         lock = nearest(self.lock_name, command.project) if command.may_start(self) else None
         if lock is None:
             return []
-        import base64  # noqa: PLC0415 - only in poetry's projects
-        import hashlib  # noqa: PLC0415 - the same
-
-        # poetry calls them NAME-HASH-pyX.Y, with a hash of the project's path.
-        path = os.path.normcase(os.path.realpath(lock.parent))
-        digest = base64.urlsafe_b64encode(hashlib.sha256(os.fsencode(path)).digest()).decode()
         folders = environment_folders(command.environ, lock.parent)
-        return [found for folder in folders for found in folder.glob(f"*-{digest[:8]}-py*")]
+        pattern = f"*-{path_digest(lock.parent)}-py*"
+        return [found for folder in folders for found in folder.glob(pattern)]
 
 
 POETRY = _Poetry()
+
+
+def path_digest(project: Path) -> str:
+    """Return the hash in the names of a project's environments, which are NAME-HASH-pyX.Y."""
+    import base64  # noqa: PLC0415 - only in poetry's projects
+    import hashlib  # noqa: PLC0415 - the same
+
+    path = os.path.normcase(os.path.realpath(project))
+    return base64.urlsafe_b64encode(hashlib.sha256(os.fsencode(path)).digest()).decode()[:8]
 
 
 def environment_folders(environ: Mapping[str, str], project: Path | None = None) -> list[Path]:

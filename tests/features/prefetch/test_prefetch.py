@@ -243,11 +243,12 @@ def test_a_blocked_release_is_missing(name: str, index: FixtureIndex, tmp_path: 
     assert "stolen token" in answer["missing"][0]
 
 
-def test_a_project_without_a_lock_is_unknown_if_other_platforms_need_more(
+def test_a_project_of_uv_without_a_lock_is_unknown_if_other_platforms_need_more(
     index: FixtureIndex, tmp_path: Path
 ) -> None:
     index.add("colors", wheel("colors", "1.0", requires=["terminal; sys_platform == 'other'"]))
     (tmp_path / "pyproject.toml").write_text('[project]\nname = "a"\ndependencies = ["colors"]')
+    (tmp_path / "uv.toml").touch()
     with node(tmp_path / "home", "--index-url", index.url):
         done = dpip("prefetch", str(tmp_path), DPIP_HOME=str(tmp_path / "home"))
     assert done.returncode == 1

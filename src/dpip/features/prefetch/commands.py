@@ -1,7 +1,8 @@
 """`dpip prefetch`: fetch what projects need to be installed offline.
 
 Exit code 1 means that something is missing for a project, or that this is unknown. The examples and
-fixtures below a project do not count for that (`reading/scope.py`).
+fixtures below a project do not count for that (`reading/scope.py`), and neither do the Pythons that
+are only guesses (`reading/pythons.py`).
 """
 
 from __future__ import annotations
@@ -63,6 +64,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from dpip.client.run.tool_additions import ToolAdditions
+    from dpip.features.prefetch.planning.plan import Plan
     from dpip.features.prefetch.reading.needs import InstallTask
     from dpip.features.prefetch.reading.unread import UnreadFile
     from dpip.settings import Settings
@@ -136,28 +138,38 @@ def run(args: argparse.Namespace) -> int:
         fetched = FetchedPlans()
         answers, notes = _with_team(_check(tasks, loaded, args), loaded, args)
     else:
-        fetched, answers = _prefetch(tasks, tasks if args.build else (), loaded, args)
+        deciding = [task for task in tasks if not task.machines.is_guess]
+        fetched, answers = _prefetch(tasks, deciding if args.build else (), loaded, args)
         notes = []
     # The settings of tox in an example are of no more interest than the example.
     below = {task.project.folder for task in tasks if task.is_incidental}
-    unread.mention([file for file in read.unread if file.path.parent not in below], args.places)
-    _print_results(fetched, answers, notes, read.unread, args)
+    own_files = [file for file in read.unread if file.path.parent not in below]
+    left_out = unread.mention(own_files, args.places, is_brief=not args.verbose)
+    _print_results(fetched, answers, notes, read.unread, args, left_out=left_out)
 
     if to_try := _offer_trial(answers, args):
         fetched, answers = _prefetch(tasks, to_try, loaded, args)
-        _print_results(fetched, answers, [], read.unread, args)
+        _print_results(fetched, answers, [], read.unread, args, left_out=left_out)
     return int(report.worst(_own(answers)) is not Status.STORED)
 
 
 def _own(answers: Sequence[TaskResult]) -> list[TaskResult]:
     """Return the results that decide the exit code."""
-    return [answer for answer in answers if not answer.task.is_incidental]
+    return [answer for answer in report.deciding(answers) if not answer.task.is_incidental]
 
 
 def _in_doubt(answers: Sequence[TaskResult]) -> list[InstallTask]:
-    """Return the user's tasks that are not stored, but may be after a trial install."""
-    failed = (answer for answer in _own(answers) if answer.verdict.status is not Status.STORED)
-    return [answer.task for answer in failed if report.could_be_tried(answer)]
+    """Return the user's tasks that are not stored, but may be after a trial install.
+
+    If another Python of this machine has the wheels, a trial would compile them needlessly.
+    """
+    tasks = []
+    for answer in _own(answers):
+        if answer.verdict.status is not Status.STORED and report.could_be_tried(answer):
+            better = report.better_python([answer])
+            if not (better and better.is_installed):
+                tasks.append(answer.task)
+    return tasks
 
 
 def _offer_trial(answers: Sequence[TaskResult], args: argparse.Namespace) -> list[InstallTask]:
@@ -177,15 +189,23 @@ def _print_results(
     notes: Sequence[str],
     unread_files: Sequence[UnreadFile],
     args: argparse.Namespace,
+    *,
+    left_out: str | None,
 ) -> None:
     own = _own(answers)
     status = report.worst(own)
     if fetched.mirror_hint and status is Status.MISSING:
         sys.stderr.write(f"hint: {printable(fetched.mirror_hint)}\n")
-    lines = [*report.lines_for_files(own), *notes, *report.incidental_failures(answers)]
+    lines = [*report.lines_for_files(own)]
+    lines += report.lines_for_guesses(
+        [answer for answer in answers if not answer.task.is_incidental]
+    )
+    lines += [*notes, *report.incidental_failures(answers)]
     if fetched.downloaded:
         lines.append(_about_downloads(fetched))
     last_line = report.success_line(own) if status is Status.STORED else report.counts(own)
+    if left_out:
+        last_line += f"; {left_out}"
     if args.check and status is Status.MISSING:
         last_line += ". To fetch what is missing, run this without --check"
     elif not args.build and _in_doubt(answers):
@@ -206,8 +226,12 @@ def _check(
     """Return the result of each task, from what is stored now."""
     with args.command_table.open_snapshots(loaded) as snapshots:
         plans = check(tasks, loaded, snapshots)
-    verdicts = (verdict_on(plan, InstallFrom.THIS_HOME) for plan in plans)
-    return list(map(TaskResult, tasks, plans, verdicts))
+    return list(map(_result, tasks, plans))
+
+
+def _result(task: InstallTask, plan: Plan) -> TaskResult:
+    verdict = verdict_on(plan, InstallFrom.THIS_HOME, is_for_pip=task.is_for_pip)
+    return TaskResult(task, plan, verdict)
 
 
 def _prefetch(
@@ -259,7 +283,7 @@ def _fetch_and_check(
         # project may only seem to be stored, with an older page or release that nothing protects.
         if reasons := verdict_on(plan, InstallFrom.THIS_HOME).problems:
             verdict = Verdict(reasons, verdict.doubts)
-        if task.project in tried:
+        if task.project in tried and not task.machines.is_guess:
             verdict = _after_trial(verdict, task)
         answers.append(answer._replace(verdict=verdict))
     downloaded = (*for_trials.downloaded, *fetched.downloaded, *seeds.downloaded)
@@ -389,8 +413,7 @@ def _with_team(
             remote = [x for x in absent if stored.for_file(x).is_offered_by_snapshot(x)]
             names = tuple(file.filename for file in remote)
             with_team = replace(checked(plan, stored, remote), on_team_node=names, proved_by="")
-            verdict = verdict_on(with_team, InstallFrom.THIS_HOME)
-            answers.append(TaskResult(own.task, with_team, verdict))
+            answers.append(_result(own.task, with_team))
     only_there = {name for answer in answers for name in answer.plan.on_team_node}
     if not only_there:
         return answers, []

@@ -6,15 +6,18 @@ dpip say that a project installs offline.
 
 from __future__ import annotations
 
+import os
 import shlex
 from collections import Counter
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from packaging.version import Version
 
+from dpip import projects
 from dpip.base.units import counted, short_list, shortened
 from dpip.cli.text import printable
 from dpip.features.prefetch.concerns import ConcernKind
+from dpip.features.prefetch.reading.pythons import Pythons, whole_version
 from dpip.features.prefetch.verdict import Status
 
 if TYPE_CHECKING:
@@ -42,54 +45,140 @@ class TaskResult(NamedTuple):
         return not self.verdict.of_kind(ConcernKind.HIDDEN_DEPENDENCIES)
 
 
+class BetterPython(NamedTuple):
+    """A version of Python for which a lock file has the wheels that a task lacks."""
+
+    version: str
+    is_installed: bool
+    packages: tuple[str, ...]
+    """The packages that have no wheels for the task's Python."""
+
+    def __str__(self) -> str:
+        note = "which you have" if self.is_installed else "which you would have to install"
+        return (
+            f"the locked wheels of {short_list(self.packages)} are not for this Python, but there"
+            f" are some for {self.version}, {note}: use `--python {self.version}`, and install with"
+            " that Python"
+        )
+
+
+def better_python(results: Sequence[TaskResult]) -> BetterPython | None:
+    """Return the Python to advise for the results of one file and one Python, if any."""
+    task = results[0].task
+    limited = [package for result in results for package in result.plan.wheel_pythons]
+    lacking = _unique(package.name for package in limited if task.python not in package.pythons)
+    if not lacking or worst(results) is Status.STORED:
+        return None
+    allowed = projects.read(task.project.path).python
+    common = frozenset.intersection(*(package.pythons for package in limited))
+    versions = [version for version in common if allowed.includes(whole_version(version))]
+    if not versions:
+        return None
+    installed = Pythons(os.environ).installed()
+
+    def rank(version: str) -> tuple[bool, int]:
+        distance = abs(Version(version).minor - Version(task.python).minor)
+        return version not in installed, distance
+
+    best = min(sorted(versions), key=rank)
+    return BetterPython(best, best in installed, tuple(lacking))
+
+
+def deciding(results: Iterable[TaskResult]) -> list[TaskResult]:
+    """Return the results without those whose Python is only a guess."""
+    return [result for result in results if not result.task.machines.is_guess]
+
+
 def worst(results: Iterable[TaskResult]) -> Status:
     """Return the status of several tasks together."""
-    return max((each.verdict.status for each in results), default=Status.STORED)
+    return max((result.verdict.status for result in results), default=Status.STORED)
 
 
 def projects_as_json(results: Sequence[TaskResult]) -> Iterator[dict[str, Any]]:
     """Yield the result for each folder. `pythons` are those for which all its files are stored."""
-    for folder, own in _by_folder(results).items():
-        verdicts = [each.verdict for each in own]
-        by_python = _by_python(own)
+    for folder, with_guesses in _by_folder(results).items():
+        own = deciding(with_guesses) or with_guesses
+        verdicts = [result.verdict for result in own]
+        by_python = _by_python(with_guesses)
+        advice = filter(None, map(better_python, by_file_and_python(own)))
         yield {
             "folder": str(folder),
-            "files": _unique(_file_name(each.task.project) for each in own),
+            "files": _unique(_file_name(result.task.project) for result in own),
             "status": str(worst(own)),
             "incidental": all(result.task.is_incidental for result in own),
             "file_count": file_count(own),
-            "pythons": [x for x in by_python if worst(by_python[x]) is Status.STORED],
-            "python_from": {each.task.python: each.task.machines.python_from for each in own},
-            "missing": _unique(each for verdict in verdicts for each in verdict.problems),
-            "unknown": _unique(each for verdict in verdicts for each in verdict.doubts),
-            "on_team_node": sorted({name for each in own for name in each.plan.on_team_node}),
+            "pythons": [
+                python
+                for python in sorted(by_python, key=Version)
+                if worst(by_python[python]) is Status.STORED
+            ],
+            "python_from": {
+                task.python: task.machines.python_from for task, _, _ in (*with_guesses, *own)
+            },
+            "better_pythons": _unique(better.version for better in advice),
+            "missing": _unique(concern for verdict in verdicts for concern in verdict.problems),
+            "unknown": _unique(concern for verdict in verdicts for concern in verdict.doubts),
+            "on_team_node": sorted({name for result in own for name in result.plan.on_team_node}),
             "installs_offline": _installs_offline(own),
-            "proved_by": _unique(each.proved_by for each in verdicts if each.proved_by),
+            "proved_by": _unique(verdict.proved_by for verdict in verdicts if verdict.proved_by),
         }
 
 
-def heading(results: Sequence[TaskResult]) -> str:
+def heading(results: Sequence[TaskResult], *, names_pip: bool = False) -> str:
     """Return "uv.lock: stored for Python 3.12 (from .venv)" for one file and one Python."""
     task = results[0].task
     python = f"Python {task.python} (from {task.machines.python_from})"
+    if names_pip:
+        python = f"pip with {python}"
     return f"{task.project}: {worst(results)} for {python}"
+
+
+def by_file_and_python(results: Iterable[TaskResult]) -> list[list[TaskResult]]:
+    """Return the results in groups. Those of one group differ in their platform or installer."""
+    groups: dict[tuple[LocalProject, str], list[TaskResult]] = {}
+    for result in results:
+        groups.setdefault((result.task.project, result.task.python), []).append(result)
+    return list(groups.values())
 
 
 def lines_for_files(results: Sequence[TaskResult]) -> Iterator[str]:
     """Yield the result for each file and Python."""
-    groups: dict[tuple[LocalProject, str], list[TaskResult]] = {}
-    for each in results:
-        groups.setdefault((each.task.project, each.task.python), []).append(each)
-    for own in groups.values():
-        for line in _details(own):
-            yield printable(f"{heading(own)}: {line}")
+    for own in by_file_and_python(results):
+        lines = _details(own)
+        if better := better_python(own):
+            lines.insert(0, str(better))
+        task, _, verdict = own[0]
+        # After a trial, the line names the command that has worked.
+        names_pip = task.is_for_pip and worst(own) is Status.STORED and not verdict.proved_by
+        if names_pip:
+            lines[0] += "; uv, poetry and pdm need a lock file first"
+        for line in lines:
+            yield printable(f"{heading(own, names_pip=names_pip)}: {line}")
+
+
+def lines_for_guesses(results: Sequence[TaskResult]) -> Iterator[str]:
+    """Yield one line for the guessed Pythons that are stored, and one for the others."""
+    guesses = [result for result in results if result.task.machines.is_guess]
+    stored, failed = [], []
+    for python, own in _by_python(guesses).items():
+        named = f"{python} (from {own[0].task.machines.python_from})"
+        if worst(own) is Status.STORED:
+            stored.append(named)
+        else:
+            failed.append(named)
+    if stored:
+        yield printable(f"Also stored for Python {short_list(stored)}")
+    if failed:
+        yield printable(
+            f"Not stored for Python {short_list(failed)}; if you use that, name it with --python"
+        )
 
 
 def counts(results: Sequence[TaskResult], unreadable: int = 0) -> str:
     """Return a line such as "3 projects: 2 stored, 1 unknown". `unreadable` counts paths."""
-    projects = _by_folder(results).values()
-    numbers = Counter(map(worst, projects))
-    line = f"{counted(len(projects), 'project')}: "
+    folders = _by_folder(results).values()
+    numbers = Counter(map(worst, folders))
+    line = f"{counted(len(folders), 'project')}: "
     line += ", ".join(f"{numbers[status]} {status}" for status in sorted(numbers))
     line += _tried(results)
     if unreadable:
@@ -107,7 +196,7 @@ def success_line(results: Sequence[TaskResult]) -> str:
 
 def incidental_failures(results: Sequence[TaskResult]) -> Iterator[str]:
     """Yield one line if something that was only found below the user's project is not stored."""
-    failed = (result.task for result in results if result.verdict.status is not Status.STORED)
+    failed = (task for task, _, verdict in deciding(results) if verdict.status is not Status.STORED)
     if paths := _unique(task.project for task in failed if task.is_incidental):
         names = printable(short_list(paths, MAX_LINES))
         yield f"Found below the project, but not stored: {names} (name one to see why)"
@@ -125,18 +214,18 @@ def could_be_tried(result: TaskResult) -> bool:
         return False
     if verdict.of_kind(ConcernKind.OTHER_TOOL, ConcernKind.NO_PYTHON, ConcernKind.REMOTE_FILE):
         return False  # These remain after a trial.
-    return all(each.needs_build for each in verdict.problems)
+    return all(problem.needs_build for problem in verdict.problems)
 
 
 def _details(results: Sequence[TaskResult]) -> list[str]:
-    verdicts = [each.verdict for each in results]
+    verdicts = [result.verdict for result in results]
     # Below the heading "missing", a doubt would read like another thing that is missing.
     lines = _unique(problem for verdict in verdicts for problem in verdict.problems)
     lines = lines or _unique(doubt for verdict in verdicts for doubt in verdict.doubts)
     if lines:
         return shortened(lines, MAX_LINES, hint="(--json prints all)")
     line = counted(file_count(results), "file")
-    if all(each.proved_by for each in verdicts):
+    if all(verdict.proved_by for verdict in verdicts):
         line += f"; it installs offline with `{verdicts[0].proved_by}`"
     elif results[0].task.needs.choice:
         line += f", for `{shlex.join(results[0].task.project.install_commands()[0])}`"
@@ -144,12 +233,12 @@ def _details(results: Sequence[TaskResult]) -> list[str]:
 
 
 def _installs_offline(results: Sequence[TaskResult]) -> bool:
-    return all(each.verdict.proved_by for each in results)
+    return all(result.verdict.proved_by for result in results)
 
 
 def file_count(results: Iterable[TaskResult]) -> int:
     """Return the number of their files. A lock file and a trial may name one by different URLs."""
-    return len({file.filename for each in results for file in each.plan.files})
+    return len({file.filename for result in results for file in result.plan.files})
 
 
 def _file_name(project: LocalProject) -> str:
@@ -162,15 +251,15 @@ def _file_name(project: LocalProject) -> str:
 
 def _by_folder(results: Iterable[TaskResult]) -> dict[Path, list[TaskResult]]:
     groups: dict[Path, list[TaskResult]] = {}
-    for each in results:
-        groups.setdefault(each.task.project.folder, []).append(each)
+    for result in results:
+        groups.setdefault(result.task.project.folder, []).append(result)
     return groups
 
 
 def _by_python(results: Iterable[TaskResult]) -> dict[str, list[TaskResult]]:
     groups: dict[str, list[TaskResult]] = {}
-    for each in results:
-        groups.setdefault(each.task.python, []).append(each)
+    for result in results:
+        groups.setdefault(result.task.python, []).append(result)
     return groups
 
 

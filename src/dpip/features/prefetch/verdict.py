@@ -55,9 +55,13 @@ class Verdict:
         return [each for each in (*self.problems, *self.doubts) if each.kind in kinds]
 
 
-def verdict_on(plan: Plan, source: InstallFrom, *, brings_python: bool = False) -> Verdict:
+def verdict_on(
+    plan: Plan, source: InstallFrom, *, brings_python: bool = False, is_for_pip: bool = False
+) -> Verdict:
     """Weigh the concerns of a plan that `fetching/` has returned."""
     ignored = set()
+    if is_for_pip:
+        ignored.add(ConcernKind.NO_LOCK)
     if brings_python:
         ignored.add(ConcernKind.NO_PYTHON)
     if source is InstallFrom.WHEELHOUSE:

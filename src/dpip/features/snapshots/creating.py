@@ -25,6 +25,7 @@ from dpip.cache.sharing import UpstreamSharing
 from dpip.cli.output import Progress, print_result
 from dpip.cli.text import printable
 from dpip.features.prefetch import report
+from dpip.features.prefetch.concerns import ConcernKind
 from dpip.features.prefetch.fetching.fetch import (
     FetchedPlans,
     fetch,
@@ -423,6 +424,8 @@ def _gather(config: Settings, args: argparse.Namespace, claim: FileClaim) -> _Co
         targets = read_projects(
             replace(request, places=(), requirements=SEEDS[:1], selection=None), {}
         ).tasks
+    if any(task.machines.is_guess for task in tasks):
+        tasks = targets = _without_failing_guesses(tasks, config, args, claim)
     uv_version = ""
     if args.with_python:
         pythons = find_pythons(targets, args.python)
@@ -432,13 +435,7 @@ def _gather(config: Settings, args: argparse.Namespace, claim: FileClaim) -> _Co
     print_commits(fetched.commits)
     if not args.quiet:
         print_not_offered(fetched.plans)
-    installs = []
-    # The requirements files of a wheelhouse leave no choice.
-    offered = AllReleases(FetchedPlans() if args.format == "wheelhouse" else fetched)
-    for task, alone in zip(tasks, fetched.plans, strict=True):
-        plan = alone.with_concerns(offered.doubts(task, alone))
-        verdict = verdict_on(plan, _SOURCES[args.format], brings_python=args.with_python)
-        installs.append(TaskResult(task, plan, verdict))
+    installs = _results(tasks, fetched, args)
     verdicts.refuse_if_incomplete(
         installs, has_store_failed=bool(fetched.not_stored), mirror_hint=fetched.mirror_hint
     )
@@ -458,6 +455,38 @@ def _gather(config: Settings, args: argparse.Namespace, claim: FileClaim) -> _Co
         skipped=read.skipped,
         warnings=list(verdicts.warnings(installs, request)),
     )
+
+
+def _results(
+    tasks: Sequence[InstallTask], fetched: FetchedPlans, args: argparse.Namespace
+) -> list[TaskResult]:
+    """Return the result of each task in a snapshot that has all the fetched files."""
+    installs = []
+    # The requirements files of a wheelhouse leave no choice.
+    offered = AllReleases(FetchedPlans() if args.format == "wheelhouse" else fetched)
+    for task, alone in zip(tasks, fetched.plans, strict=True):
+        plan = alone.with_concerns(offered.doubts(task, alone))
+        verdict = verdict_on(plan, _SOURCES[args.format], brings_python=args.with_python)
+        installs.append(TaskResult(task, plan, verdict))
+    return installs
+
+
+def _without_failing_guesses(
+    tasks: Sequence[InstallTask], config: Settings, args: argparse.Namespace, claim: FileClaim
+) -> tuple[InstallTask, ...]:
+    """Leave out each guessed Python that would refuse the snapshot, or make its result worse."""
+    results = _results(tasks, fetch(tasks, config, claim, quiet=args.quiet), args)
+    tolerated = min(report.worst(report.deciding(results)), Status.UNKNOWN)
+    failed = {
+        task.python: task.machines.python_from
+        for task, _, verdict in results
+        if task.machines.is_guess
+        and (verdict.status > tolerated or verdict.of_kind(ConcernKind.WITHDRAWN))
+    }
+    for python, place in failed.items():
+        line = f"note: Python {python} (from {place}) is left out; if you need it, add --python"
+        sys.stderr.write(f"{printable(line)}\n")
+    return tuple(task for task in tasks if not (task.machines.is_guess and task.python in failed))
 
 
 def _asks_for_packages(task: InstallTask) -> bool:

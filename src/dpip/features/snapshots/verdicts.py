@@ -16,6 +16,7 @@ from dpip.cli.text import printable
 from dpip.features.prefetch.concerns import ConcernKind
 from dpip.features.prefetch.platforms import platform_of
 from dpip.features.prefetch.reading.advice import build_command
+from dpip.features.prefetch.report import better_python, by_file_and_python
 from dpip.projects.conda import is_environment_file
 from dpip.resolver.markers.environment import current_target
 
@@ -52,7 +53,7 @@ def refuse_if_incomplete(
     if not problems:
         _refuse_wrong_releases(installs)
         return
-    hints = []
+    hints = list(_other_pythons(installs))
     if has_store_failed:
         hints.append("see `dpip doctor`")
     elif mirror_hint:
@@ -67,6 +68,14 @@ def refuse_if_incomplete(
         hints.append(f"to leave those files out, name only the others as arguments: {others}")
     message = f"nothing was written, because something is missing:{_listed(problems)}"
     raise IncompleteSnapshot(message, hint="; ".join(hints))
+
+
+def _other_pythons(installs: Sequence[TaskResult]) -> Iterator[str]:
+    """Yield the advice for each lock file that has its wheels only for another Python."""
+    for results in by_file_and_python(installs):
+        if better := better_python(results):
+            task = results[0].task
+            yield printable(f"{task.project} with Python {task.python}: {better}")
 
 
 def _refuse_wrong_releases(installs: Sequence[TaskResult]) -> None:
@@ -144,7 +153,7 @@ def warnings(installs: Sequence[TaskResult], request: PrefetchRequest) -> Iterat
     if names := unbuilt_packages(installs):
         listed = printable(short_list(names))
         yield f"warning: unknown until built, because a build may need more packages: {listed}"
-    for advice in _how_to_find_out(installs, request):
+    for advice in (*_other_pythons(installs), *_how_to_find_out(installs, request)):
         yield f"hint: {printable(advice)}"
 
 

@@ -216,7 +216,6 @@ def test_a_workspace_needs_a_lock_file() -> None:
 )
 def test_the_tool_of_a_package_does_not_depend_on_what_is_installed(
     monkeypatch: pytest.MonkeyPatch,
-    capsys: pytest.CaptureFixture[str],
     more: dict[str, str],
     tool: str,
 ) -> None:
@@ -228,7 +227,7 @@ def test_the_tool_of_a_package_does_not_depend_on_what_is_installed(
     assert projects.read(Path(name)).install_commands()[0][0] == tool
     assert task.needs.requirements
     assert bool(task.needs.requirements.everything.constraints) == (tool == "pip")
-    assert ("is for `pip install`" in capsys.readouterr().err) == (tool == "pip")
+    assert task.is_for_pip == (tool == "pip")
 
 
 SCRIPT = "# /// script\n# requires-python = '>=3.97'\n# dependencies = ['ant<3']\n# ///\n"

@@ -20,7 +20,7 @@ from dpip.features.prefetch.reading import search
 from dpip.features.prefetch.reading.files import RemoteIncludes
 from dpip.features.prefetch.reading.needs import LocalProject, Needs
 from dpip.features.prefetch.reading.project import needs_of
-from dpip.features.prefetch.reading.pythons import Pythons, whole_version
+from dpip.features.prefetch.reading.pythons import Candidate, Pythons, whole_version
 from dpip.features.prefetch.running.trial_settings import needs_uv_pip
 from dpip.projects.build_needs import build_needs
 from dpip.resolver.markers.environment import target
@@ -338,6 +338,8 @@ LOWER_BOUND = '[project]\nrequires-python = "<4,>={}"'
         ),
         ("uv", {".python-version": "3.999999999"}, False, ["3.20.1"]),
         ("poetry", {".python-version": "3.21\n"}, False, ["3.20.1", "3.21"]),
+        ("pdm", {".python-version": "3.21\n"}, False, ["3.21"]),
+        ("pip", {".python-version": "3.21\n"}, False, ["3.20.1", "3.21"]),
         ("poetry", {".python-version": "3.98\n"}, False, ["3.20.1"]),
         ("pipenv", {"Pipfile": '[requires]\npython_version = "3.21"'}, False, ["3.21"]),
         ("uv", {"pyproject.toml": LOWER_BOUND.format("3.8")}, False, ["3.20.1"]),
@@ -357,7 +359,7 @@ def test_the_pythons_of_a_project(
     environ["PATH"] = str(tmp_path / "bin")
     environ["VIRTUAL_ENV"] = str(tmp_path / "active") if is_active else ""
     found = Pythons(environ).candidates(tmp_path / "app/file", package_tool([tool]))
-    assert list(found) == expected
+    assert [candidate.version for candidate in found] == expected
 
 
 @pytest.mark.process
@@ -381,7 +383,7 @@ def test_uv_takes_a_python_of_any_name_from_the_first_folder_of_path(
     environ = dict.fromkeys(("PYENV_ROOT", "UV_PYTHON_INSTALL_DIR"), str(tmp_path / "none"))
     environ["PATH"] = os.pathsep.join([str(tmp_path / "local"), str(tmp_path / "system")])
     found = Pythons(environ).candidates(tmp_path / "app/file", package_tool([tool]))
-    assert list(found) == expected
+    assert sorted(candidate.version for candidate in found) == expected
 
 
 @pytest.mark.process
@@ -420,7 +422,7 @@ def test_uv_takes_no_virtual_environment_on_path(
     )
     environ["PATH"] = os.pathsep.join([str(tmp_path / "tools/bin"), str(tmp_path / "bin")])
     pythons, path, uv = Pythons(environ | variables), tmp_path / "app/uv.lock", package_tool(["uv"])
-    assert list(pythons.candidates(path, uv)) == [expected]
+    assert [candidate.version for candidate in pythons.candidates(path, uv)] == [expected]
     assert pythons.is_installed(whole_version(expected), path, uv) == is_installed
 
 
@@ -428,9 +430,9 @@ def test_uv_prefers_the_python_that_it_has_installed(tmp_path: Path) -> None:
     for version in ("3.9.1", "3.21.0"):
         write(tmp_path / f"cpython-{version}-linux-x86_64-gnu/bin/python3")
     machine = Pythons({"PATH": "", "UV_PYTHON_INSTALL_DIR": str(tmp_path)})
-    assert machine.candidates(tmp_path / "uv.lock", package_tool(["uv"])) == {
-        "3.21.0": "uv's Pythons"
-    }
+    assert machine.candidates(tmp_path / "uv.lock", package_tool(["uv"])) == [
+        Candidate("3.21.0", "uv's Pythons")
+    ]
 
 
 def backend(name: str, *requires: str) -> str:
@@ -743,7 +745,8 @@ def test_a_cutoff_counts_even_if_dpip_does_not_obey_it(
 def test_uv_may_have_its_environment_elsewhere(tmp_path: Path) -> None:
     write(tmp_path / "other/pyvenv.cfg", "version = 3.7.2")
     pythons = Pythons({"PATH": "", "UV_PROJECT_ENVIRONMENT": "other"})
-    assert list(pythons.candidates(tmp_path / "uv.lock", package_tool(["uv"]))) == ["3.7.2"]
+    [found] = pythons.candidates(tmp_path / "uv.lock", package_tool(["uv"]))
+    assert found.version == "3.7.2"
 
 
 @pytest.mark.parametrize(
@@ -792,4 +795,4 @@ def test_an_environment_above_a_repository_does_not_displace_the_usual_python(
     write(tmp_path / "app/.git/HEAD")
     path = write(tmp_path / "app/requirements.txt", "lamp")
     found = Pythons(os.environ).candidates(path, package_tool(["pip"]))
-    assert list(found.values()) == [".venv", "PATH"]
+    assert [(place, is_guess) for _, place, is_guess in found] == [("PATH", False), (".venv", True)]

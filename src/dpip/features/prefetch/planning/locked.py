@@ -17,6 +17,7 @@ from dpip.features.prefetch import platforms
 from dpip.features.prefetch.concerns import Concern, ConcernKind, missing
 from dpip.features.prefetch.planning.plan import PackageSet, Plan, PlannedPackage, by_filename
 from dpip.features.prefetch.planning.view import order_for_locked
+from dpip.features.prefetch.planning.wheel_pythons import wheel_pythons
 from dpip.features.prefetch.reading.pythons import without_stand_ins
 from dpip.features.prefetch.stored.index import project_for_hash
 from dpip.features.prefetch.stored.offered import IndexOrder
@@ -70,7 +71,12 @@ def plan_lock(view: IndexView, git: GitDependencies, task: InstallTask) -> Plan:
         sets.append(PackageSet(planned(wanted)))
     if lock.production is not None:
         sets.append(PackageSet(planned(lock.production), is_production=True))
-    return replace(Plan.sum(plans.values()), sets=tuple(sets))
+    limited = [
+        found
+        for package, page in pages.items()
+        for found in wheel_pythons(package, page, task.target)
+    ]
+    return replace(Plan.sum(plans.values()), sets=tuple(sets), wheel_pythons=tuple(limited))
 
 
 def files_with_other_metadata(view: IndexView, task: InstallTask) -> Iterator[CandidateFile]:

@@ -11,6 +11,7 @@ if TYPE_CHECKING:
 
     from dpip.base.git.sources import GitSource
     from dpip.features.prefetch.concerns import Concern
+    from dpip.features.prefetch.planning.wheel_pythons import WheelPythons
     from dpip.projects.build_needs import BuildNeeds
     from dpip.resolver.search.facts import CandidateFile
 
@@ -70,6 +71,8 @@ class Plan:
     """The excluded names that a resolved package or a requirement has asked for."""
     not_offered: tuple[str, ...] = ()
     """What a build backend may ask for, but no index has."""
+    wheel_pythons: tuple[WheelPythons, ...] = ()
+    """The locked packages that have wheels only for some versions of Python."""
     proved_by: str = ""
     """The command of a trial install that has succeeded without the network."""
     on_team_node: tuple[str, ...] = ()
@@ -91,6 +94,7 @@ class Plan:
             looked_up=_united(each.looked_up for each in parts),
             left_out=_united(each.left_out for each in parts),
             not_offered=_united(each.not_offered for each in parts),
+            wheel_pythons=_united(part.wheel_pythons for part in parts),
             proved_by=max((each.proved_by for each in parts), default=""),
         )
 

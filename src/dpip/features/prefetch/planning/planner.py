@@ -21,6 +21,7 @@ from dpip.features.prefetch.planning.repositories import GitDependencies
 from dpip.features.prefetch.planning.solver import ToolSolver
 from dpip.features.prefetch.planning.solving import RequirementsPlanner
 from dpip.features.prefetch.planning.view import order_for_solving
+from dpip.features.prefetch.planning.wheel_pythons import wheel_pythons
 from dpip.features.prefetch.reading.pythons import shown_path
 from dpip.features.prefetch.stored.index import OWN
 from dpip.features.prefetch.stored.offered import OfferedPackages
@@ -32,6 +33,7 @@ from dpip.projects.build_needs import (
 )
 from dpip.projects.indexes import project_indexes
 from dpip.projects.lookup import tool_of
+from dpip.projects.without_builds import LockedPackage
 from dpip.resolver.stored import static_metadata
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.tools.uv import UV
@@ -42,7 +44,8 @@ if TYPE_CHECKING:
     from dpip.features.prefetch.concerns import Concern
     from dpip.features.prefetch.planning.plan import PlannedPackage
     from dpip.features.prefetch.planning.view import IndexView
-    from dpip.features.prefetch.reading.needs import InstallTask
+    from dpip.features.prefetch.planning.wheel_pythons import WheelPythons
+    from dpip.features.prefetch.reading.needs import InstallTask, Requirements
     from dpip.features.prefetch.stored.offered import IndexOrder
     from dpip.features.prefetch.stored.repositories import StoredRepositories
     from dpip.projects.build_needs import BuildNeeds
@@ -76,6 +79,7 @@ class Planner:
         )
         if needs.requirements:
             plan += requirements.plan_project(needs.requirements)
+            plan += Plan(wheel_pythons=tuple(self._of_pins(needs.requirements, order, task)))
         elif needs.has_packages:
             plan += plan_lock(self._view, git, task)
         plan = self._with_builds(plan, requirements)
@@ -106,6 +110,18 @@ class Planner:
             if index in link_pages or self._stored.index_at(index) == order.urls[-1]:
                 names.add(package.name)
         self._store_answers(names - task.excluded, order)
+
+    def _of_pins(
+        self, wanted: Requirements, order: IndexOrder, task: InstallTask
+    ) -> Iterator[WheelPythons]:
+        """Yield the Pythons of the releases that are pinned with `==`, as pip-compile writes."""
+        for given in wanted.everything.requirements:
+            pin = given.requirement
+            if pin.specifier.startswith("==") and task.target.matches(pin.marker):
+                package = LockedPackage(pin.name, pin.specifier.removeprefix("=="))
+                yield from wheel_pythons(
+                    package, self._view.stored_page(pin.name, order), task.target
+                )
 
     def _read_link_pages(self, order: IndexOrder) -> Iterator[Concern]:
         for url in order.link_pages:

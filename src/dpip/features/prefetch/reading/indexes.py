@@ -63,6 +63,18 @@ def with_indexes(needs: Needs, project: UserProject) -> Needs:
     )
 
 
+def has_indexes_of_pip(project: UserProject) -> bool:
+    """Return whether a project's tool asks only the index that pip would ask. Raises DpipError."""
+    public = ""
+    with suppress(PipMissing):
+        public = public_index_url()
+    of_pip = index_behind_pip(load_settings(), os.environ) or public
+    indexes = {url or public for url in project.indexes.with_public(public).urls}
+    return all(
+        url == of_pip or (_stands_for_pypi(url) and _stands_for_pypi(of_pip)) for url in indexes
+    )
+
+
 def is_link_page(url: str) -> bool:
     """Return whether the node can keep a page of --find-links. It keeps none with a query."""
     return bool(index_root(url)) and "${" not in url and "?" not in url

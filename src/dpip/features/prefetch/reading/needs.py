@@ -242,6 +242,8 @@ class Machines:
     """Whether the user has chosen the target's version of its system, which then has to work."""
     python_from: str = field(default="", compare=False)
     """What has chosen the Python, such as ".venv" or "--python"."""
+    is_guess: bool = field(default=False, compare=False)
+    """Whether the project's tool would take another Python. Such a task changes no exit code."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -261,6 +263,8 @@ class InstallTask:
     """The URLs of files that are no packages, such as the archive of a Python."""
     is_incidental: bool = False
     """Whether it was merely found below the user's project; see `scope.py`."""
+    is_for_pip: bool = False
+    """Whether its project has no lock file and names no tool, so that the result is for pip."""
 
     @property
     def target(self) -> Target:

@@ -19,16 +19,18 @@ from dpip.base.secrets.url_secrets import bare_url
 from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain, unsolved
 from dpip.features.prefetch.reading.build_inputs import build_inputs
 from dpip.features.prefetch.reading.files import files_of
+from dpip.features.prefetch.reading.indexes import has_indexes_of_pip
 from dpip.features.prefetch.reading.locks import needs_of_lock
 from dpip.features.prefetch.reading.needs import Installer, Needs
 from dpip.features.prefetch.reading.requirements import needs_of_requirements
 from dpip.features.prefetch.recordings import digest_of
 from dpip.projects.files import ProjectFiles
-from dpip.projects.lookup import tool_of
+from dpip.projects.lookup import names_no_tool, tool_of
 from dpip.projects.pip_settings import read_pip_settings
 from dpip.projects.reader import is_project
 from dpip.projects.uv import settings_of_uv_pip
 from dpip.tools import is_lock
+from dpip.tools.pip import PIP
 from dpip.tools.pipenv import PIPENV
 
 if TYPE_CHECKING:
@@ -106,6 +108,34 @@ def needs_of(project: LocalProject, target: Target, remote: RemoteIncludes) -> N
         has_cutoff=_may_have_cutoff(read, [*texts, *settings]),
         digest=digest_of([*sorted(texts), *settings]),
     )
+
+
+def is_for_pip(project: LocalProject) -> bool:
+    """Return whether a project names no tool, and its files are chosen as pip would choose them.
+
+    A project that is no package is read with uv's settings, so that its names reach no other index
+    than with `uv sync`. That serves pip too, unless the user's settings make the two differ.
+    """
+    path = project.path
+    if not is_project(path):
+        return False
+    if tool_of(path) is PIP:
+        return True
+    if project.selection or not names_no_tool(path):
+        return False
+    if os.environ.get("UV_PYTHON") or os.environ.get("UV_PROJECT_ENVIRONMENT"):
+        return False
+    with suppress(DpipError):  # `needs_of` reports it.
+        read = projects.read(path, ProjectFiles(confines_includes=True))
+        read.check_links()
+        of_pip = {
+            setting.name
+            for setting in install_settings("", os.environ)
+            if setting.effect == "obeyed"
+        }
+        has_limits = of_pip - {"index-url", "trusted-host"} or _may_have_cutoff(read, ())
+        return not has_limits and has_indexes_of_pip(read)
+    return False
 
 
 def _is_project_anyway(project: UserProject, needs: Needs) -> bool:

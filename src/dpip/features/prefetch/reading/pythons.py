@@ -1,7 +1,8 @@
 """The versions of Python that a project may be installed with.
 
-dpip's own Python says nothing about that: pipx or uv may have installed dpip with any. Where the
-tool's choice is in doubt, all candidates count. No program in the project runs to find them.
+dpip's own Python says nothing about that: pipx or uv may have installed dpip with any. One version
+decides the result: that of the environment which the project's tool would keep, or else the one
+that the tool would take. The others are guesses. No program in the project runs to find them.
 """
 
 from __future__ import annotations
@@ -13,30 +14,32 @@ import sys
 from contextlib import suppress
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from packaging.version import Version
 
 from dpip import projects
 from dpip.base.errors import UsageError
+from dpip.base.files.text import text_of
 from dpip.base.packages.python_versions import NamedPython
 from dpip.base.packages.requires_python import RequiresPython
 from dpip.base.system.places import PYTHON, expand_home, uv_configuration, uv_data
 from dpip.base.system.programs import find_program
-from dpip.base.system.venv_file import VENV
+from dpip.base.system.venv_file import VENV, venv_in
 from dpip.client.environments.target_environment import (
     local_version,
     python_of_first_pip,
     users_path,
 )
+from dpip.projects.environments import python_search
 from dpip.projects.files import ProjectFiles, repository_of
-from dpip.projects.lookup import BY_NAME
 from dpip.projects.uv import python_preference, root_folder, script_of
 from dpip.projects.without_builds import working_directory
 from dpip.resolver.inputs import PROJECT_FILE
 from dpip.resolver.markers.environment import current_target
 from dpip.tools import command_line
 from dpip.tools.pip import PIP
+from dpip.tools.poetry import POETRY
 from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
@@ -56,6 +59,17 @@ _CURRENT = ".99"
 """Stands in for the third number of a current release, which dpip cannot know."""
 _NAMES_WITH_VERSION = tuple(f"python3.{number}" for number in range(6, 30))
 _PRINT_VERSION = "import sys; print('%d.%d.%d' % sys.version_info[:3])"
+_SHEBANG = r"""(?m)^(?:#!|'''exec' ["']?)(/[^\n"']*/python[\d.]*)"""
+"""Finds the Python of an installed script, also in the form that pip and uv use for long paths."""
+
+
+class Candidate(NamedTuple):
+    """A version of Python, and the place that it comes from, such as ".venv"."""
+
+    version: str
+    place: str
+    is_guess: bool = False
+    """Whether the project's tool would take another version, so that this one decides nothing."""
 
 
 def minor(python: str) -> str:
@@ -88,17 +102,22 @@ class Pythons:
         self._programs = {current_target().python: Path(sys.executable)}
         self._versions: dict[Path, str] = {}
 
-    def candidates(self, path: Path, tool: Tool, *, is_named: bool = False) -> dict[str, str]:
-        """Return the versions with which a tool may install a file, one for each minor version.
+    def candidates(self, path: Path, tool: Tool, *, is_named: bool = False) -> list[Candidate]:
+        """Return the Python with which a tool would install a file, and after it the guesses.
 
-        Each has the place that it comes from, as in {"3.12.4": ".venv"}. `is_named`: the user has
-        named this very file, and may install it from the current folder wherever it lies.
+        `is_named`: the user has named this very file, and may install it from the current folder
+        wherever it lies.
         """
         if chosen := self.chosen(tool):
-            return {chosen: f"{tool.name.upper()}_PYTHON"}
+            return [Candidate(chosen, f"{tool.name.upper()}_PYTHON")]
+        allowed = projects.read(path).python
         if tool is UV:
-            return self._for_uv(path, tool)
-        return self._for_others(path, tool, is_named=is_named)
+            found = self._for_uv(path, allowed)
+        elif tool.project_file:
+            found = self._for_project_tool(path, tool, allowed)
+        else:
+            found = self._for_pip(path, allowed, is_named=is_named)
+        return first_deciding(found or [Candidate(_oldest_of(allowed), "requires-python")])
 
     def candidates_for_command(self, argv: Sequence[str]) -> list[str]:
         """Return the versions with which a command may install in the working directory."""
@@ -106,26 +125,28 @@ class Pythons:
         tool = command.tool
         if tool is UV and not (command.uses_project or self.chosen(UV)):
             tool = PIP  # Like that, `uv pip` takes the environment that is active or on PATH.
-        return list(self.candidates(Path(PROJECT_FILE), tool))
+        return [candidate.version for candidate in self.candidates(Path(PROJECT_FILE), tool)]
 
-    def _for_uv(self, path: Path, tool: Tool) -> dict[str, str]:
-        allowed, named = projects.read(path).python, in_version_file(path.parent)
-        named_in, is_binding = _VERSION_FILE, not script_of(path)
+    def _for_uv(self, path: Path, allowed: RequiresPython) -> list[Candidate]:
+        named, named_in = in_version_file(path.parent), _VERSION_FILE
+        is_binding = not script_of(path)
         if not named:
             pin = uv_configuration("user", self._environ).with_name(_VERSION_FILE)
             named, named_in, is_binding = _search(pin, _IN_VERSION_FILE), "uv's global pin", False
         if named and not (is_binding or allowed.includes(whole_version(named))):
             named = ""
         # uv ignores an active environment, and replaces one that has another version.
-        for existing, place in self._in_environments(path, tool):
-            if allowed.includes(whole_version(existing)) and named in {"", minor(existing)}:
-                return {existing: place}
+        for existing in _fitting(self._existing(path, UV), allowed):
+            if named in {"", minor(existing.version)}:
+                return [existing]
         if named:
-            return {named: named_in}
+            return [Candidate(named, named_in)]
         folders, managed = self._places_of_uv(path)
-        usual = [(each, "PATH") for each in self._first_in_folders(folders, allowed)]
-        usual += [(each, "uv's Pythons") for each in managed if allowed.includes(each)][:1]
-        return _one_for_each_minor(usual or [(_oldest_of(allowed), "requires-python")])
+        on_path = _from("PATH", self._first_in_folders(folders, allowed))
+        own = _fitting(_from("uv's Pythons", managed), allowed)[:1]
+        if python_preference(path.absolute().parent, self._environ) == "system":
+            return on_path + own
+        return own + on_path
 
     def _places_of_uv(self, path: Path) -> tuple[list[str], list[str]]:
         """Return the folders of PATH in which uv looks for a Python, and the versions of its own.
@@ -142,51 +163,96 @@ class Pythons:
         ]
         return folders, [] if preference == "only-system" else self._managed
 
-    def _for_others(self, path: Path, tool: Tool, *, is_named: bool) -> dict[str, str]:
-        active = self._active, "the active environment"
-        local = self._in_environments(path, tool, is_named=is_named)
+    def _for_project_tool(self, path: Path, tool: Tool, allowed: RequiresPython) -> list[Candidate]:
+        """Return the Pythons for a file of poetry, pdm or pipenv."""
+        if existing := _fitting(self._existing(path, tool), allowed):
+            return existing
+        search = python_search(tool, path.parent, self._active_folder, self._environ)
+        versions = re.findall(f"^{_VERSION}", search.request or "")
+        if requested := _fitting(_from(search.requested_in, versions), allowed):
+            return requested
+        preferred = self._on_path(search.programs, path.parent) or self._running(tool)
+        usual = self._on_path(("python3", "python"), path.parent)
+        new = _fitting(preferred or usual, allowed) or self._newest_first(allowed)
+        spare = _fitting(self._in_environments(search.spare_environments), allowed)
+        reused = [kept for kept in spare if new and minor(kept.version) == minor(new[0].version)]
+        if reused:
+            return reused
+        return new + spare + _fitting(usual + self._in_version_file(path.parent), allowed)
+
+    def _for_pip(self, path: Path, allowed: RequiresPython, *, is_named: bool) -> list[Candidate]:
+        existing = self._existing(path, PIP, is_named=is_named)
+        if path.name == PROJECT_FILE:
+            existing = _fitting(existing, allowed)  # pip refuses to install it into the others.
         # The current folder's environment may have nothing to do with a project found below it.
-        is_its_own = is_named or tool.project_file or _nearest_with_environment(path)
-        if self._active or (local and is_its_own):
-            return _one_for_each_minor([*local, active])
-        named, place = in_version_file(path.parent), _VERSION_FILE
-        if (in_project := BY_NAME[tool.name].named_python(path.parent)) is not None:
-            if version := re.match(_VERSION, in_project):
-                named, place = version[1], tool.project_file
-            if named:
-                return {named: place}
-        usual = [(self._first_on_path, "PATH")]
-        if not tool.project_file and (of_pip := python_of_first_pip(self._environ)):
-            usual.append((self._version_of(of_pip), "the first pip on PATH"))
-        # .python-version counts only through pyenv, which then has it.
-        if named and self.program(named):
-            usual.append((named, place))
-        fitting = self._fitting(usual, projects.read(path).python)
-        return _one_for_each_minor([*local, *fitting.items()])
+        if existing and (self._active_folder or is_named or _nearest_with_environment(path)):
+            return existing
+        # A new environment is made with `python3`. The system's pip often refuses to install.
+        usual = self._on_path(("python3", "python"), path.parent)
+        if of_pip := python_of_first_pip(self._environ):
+            usual += _from("the first pip on PATH", [self._version_of(of_pip)])
+        usual += self._in_version_file(path.parent)
+        return (_fitting(usual, allowed) or self._newest_first(allowed)) + existing
 
-    def _fitting(self, usual: Iterable[tuple[str, str]], allowed: RequiresPython) -> dict[str, str]:
-        fitting = [(x, place) for x, place in usual if x and allowed.includes(whole_version(x))]
-        if not fitting:
-            installed = [each for each in self._installed if allowed.includes(each)]
-            fitting = [(each, "requires-python") for each in installed or [_oldest_of(allowed)]]
-        return _one_for_each_minor(fitting)
+    def _on_path(self, names: Iterable[str], folder: Path) -> list[Candidate]:
+        """Return the Python that the first of some names on PATH starts in a folder, if any."""
+        program = next(filter(None, map(self._which, names)), None)
+        if program is None:
+            return []
+        # A shim of pyenv obeys the folder's .python-version. dpip starts no shim in a project.
+        if Path(program).parent.name == "shims" and (named := self._in_version_file(folder)):
+            return named
+        return _from("PATH", [self._version_of(Path(program))])
 
-    def _in_environments(
-        self, path: Path, tool: Tool, *, is_named: bool = True
-    ) -> list[tuple[str, str]]:
-        """Return the version and the path of each environment that a file may be installed into."""
-        name, folders = VENV, [path.absolute().parent]
+    def _in_version_file(self, folder: Path) -> list[Candidate]:
+        """Return the Python in the .python-version of a folder, if the machine has it."""
+        named = in_version_file(folder)
+        return [Candidate(named, _VERSION_FILE)] if named and self.program(named) else []
+
+    def _running(self, tool: Tool) -> list[Candidate]:
+        """Return the Python on which a tool runs, if its script on PATH names that."""
+        script = self._which(tool.name)
+        shebang = re.search(_SHEBANG, text_of(Path(script))) if script else None
+        if shebang is None:
+            return []
+        return _from(f"{tool.name}'s own installation", [self._version_of(Path(shebang[1]))])
+
+    def _newest_first(self, allowed: RequiresPython) -> list[Candidate]:
+        """Return the installed Pythons that a project allows."""
+        versions = sorted(self._installed, key=Version, reverse=True)
+        return _fitting(_from("requires-python", versions), allowed)
+
+    def _existing(self, path: Path, tool: Tool, *, is_named: bool = True) -> list[Candidate]:
+        """Return the Pythons of the environments that a tool tries for a file, in its order."""
+        folder = path.absolute().parent
         if tool is UV:
             name = self._environ.get("UV_PROJECT_ENVIRONMENT") or VENV
-            folders = [root_folder(folders[0])]
-        elif not tool.project_file:
-            folders = _folders_of_installs(path, is_named=is_named)
-        found = ((local_version(each, name), shown_path(each / name)) for each in folders)
-        return [(version, str(place)) for version, place in found if version]
+            return self._in_environments([root_folder(folder) / name])
+        if tool.project_file:
+            search = python_search(tool, folder, self._active_folder, self._environ)
+            return self._in_environments(search.environments)
+        local = [parent / VENV for parent in _folders_of_installs(path, is_named=is_named)]
+        return self._in_environments(filter(None, [self._active_folder, *local]))
+
+    def _in_environments(self, environments: Iterable[Path]) -> list[Candidate]:
+        """Return the Pythons of those environments that exist and are not broken."""
+        found = []
+        for environment in environments:
+            if environment is self._active_folder:
+                found += _from("the active environment", [self._active])
+            elif environment.parent.name in {"bin", "Scripts"}:
+                found += _of_program(environment)
+            else:
+                found += _of_environment(environment)
+        return found
+
+    def installed(self) -> set[str]:
+        """Return the minor versions of the Pythons that this machine has."""
+        return set(map(minor, filter(None, [self._first_on_path, *self._installed])))
 
     def is_installed(self, python: str, path: Path, tool: Tool) -> bool:
         """Return whether a tool finds the `whole_version` of one of its `candidates`."""
-        existing = [version for version, _ in self._in_environments(path, tool)]
+        existing = [candidate.version for candidate in self._existing(path, tool)]
         if tool is not UV:
             return minor(python) in map(minor, existing) or self.program(python) is not None
         if self.chosen(tool) not in {"", self._environ.get("UV_PYTHON")}:
@@ -204,6 +270,8 @@ class Pythons:
 
         Returns None if its value is neither a version nor a Python that runs.
         """
+        if tool is POETRY:
+            return ""  # It has no such variable.
         value = self._environ.get(f"{tool.name.upper()}_PYTHON", "")
         if not value or re.fullmatch(_VERSION, value):
             return value
@@ -217,12 +285,23 @@ class Pythons:
         """Return a Python of this minor version, if the machine has one."""
         usual = [self._active, self._first_on_path, *self._programs]
         versions = usual if minor(python) in map(minor, usual) else self._installed
-        return next((self._programs[x] for x in versions if minor(x) == minor(python)), None)
+        same = (version for version in versions if minor(version) == minor(python))
+        return next((self._programs[version] for version in same), None)
+
+    @cached_property
+    def _active_folder(self) -> Path | None:
+        """The active environment. Tools pass over conda's `base`, which is active all the time."""
+        if folder := self._environ.get("VIRTUAL_ENV"):
+            return Path(folder)
+        folder = self._environ.get("CONDA_PREFIX")
+        if folder and self._environ.get("CONDA_DEFAULT_ENV") != "base":
+            return Path(folder)
+        return None
 
     @cached_property
     def _active(self) -> str:
-        folder = self._environ.get("VIRTUAL_ENV") or self._environ.get("CONDA_PREFIX")
-        return self._version_of(Path(folder, *PYTHON)) if folder else ""
+        folder = self._active_folder
+        return self._version_of(folder.joinpath(*PYTHON)) if folder else ""
 
     @cached_property
     def _first_on_path(self) -> str:
@@ -236,29 +315,33 @@ class Pythons:
         /usr/bin/python3. Among names with a version, its order is that of the file system.
         """
         for folder in folders:
-            for names in (("python3", "python"), _NAMES_WITH_VERSION):
-                if versions := [
-                    each for each in self._versions_of(names, folder) if allowed.includes(each)
-                ]:
-                    return versions
+            with_version = []
+            with suppress(OSError):
+                names = (entry.name for entry in Path(folder).iterdir())
+                with_version = [name for name in names if name in _NAMES_WITH_VERSION]
+            for usual_names in (("python3", "python"), with_version):
+                if found := list(filter(allowed.includes, self._versions_of(usual_names, folder))):
+                    return found
         return []
 
     @cached_property
     def _managed(self) -> list[str]:
-        """The versions that uv has installed, the newest first."""
+        """The versions that uv has installed: the newest first, and pre-releases last."""
         default = uv_data(self._environ) / "python"
-        return self._in_folder(Path(self._environ.get("UV_PYTHON_INSTALL_DIR") or default))
+        versions = self._in_folder(Path(self._environ.get("UV_PYTHON_INSTALL_DIR") or default))
+        # The name of a pre-release's folder yields only its minor version.
+        return sorted(versions, key=lambda version: version == minor(version))
 
     @cached_property
     def _installed(self) -> list[str]:
         pyenv = self._in_folder(Path(self._environ.get("PYENV_ROOT") or "~/.pyenv", "versions"))
         on_path = self._versions_of(_NAMES_WITH_VERSION, self._path)
-        return [each for each in (self._active, *self._managed, *on_path, *pyenv) if each]
+        return list(filter(None, (self._active, *self._managed, *on_path, *pyenv)))
 
     def _versions_of(self, names: Iterable[str], path: str) -> list[str]:
         """Return the versions of the programs with these names on a search path, if they run."""
         programs = filter(None, (find_program(name, path=path) for name in names))
-        return [version for each in programs if (version := self._version_of(Path(each)))]
+        return [version for program in programs if (version := self._version_of(Path(program)))]
 
     def _in_folder(self, parent: Path) -> list[str]:
         """Return the versions in a folder of uv or pyenv, which has them in its names."""
@@ -301,19 +384,48 @@ class Pythons:
 
 def _oldest_of(allowed: RequiresPython) -> str:
     """Return the Python for a `requires-python` that no installed one meets."""
-    has_lower_bound = any(each.operator != "!=" for each in allowed.lower_bounds)
+    has_lower_bound = any(bound.operator != "!=" for bound in allowed.lower_bounds)
     if not (has_lower_bound and allowed.oldest_and_newest):
         return current_target().python
     oldest, _ = allowed.oldest_and_newest
     return minor(oldest) if allowed.includes(whole_version(minor(oldest))) else oldest
 
 
-def _one_for_each_minor(found: Iterable[tuple[str, str]]) -> dict[str, str]:
-    by_minor: dict[str, tuple[str, str]] = {}
-    for version, place in found:
-        if version:
-            by_minor.setdefault(minor(version), (version, place))
-    return dict(sorted(by_minor.values(), key=lambda each: Version(each[0])))
+def first_deciding(found: Iterable[Candidate]) -> list[Candidate]:
+    """Return the first candidate of each minor version. All but the very first are guesses."""
+    by_minor: dict[str, Candidate] = {}
+    for candidate in found:
+        by_minor.setdefault(minor(candidate.version), candidate._replace(is_guess=bool(by_minor)))
+    return list(by_minor.values())
+
+
+def _from(place: str, versions: Iterable[str]) -> list[Candidate]:
+    """Return a candidate for each version of Python 3. A Python that does not run has none."""
+    return [Candidate(version, place) for version in versions if version.startswith("3.")]
+
+
+def _fitting(found: Iterable[Candidate], allowed: RequiresPython) -> list[Candidate]:
+    return [candidate for candidate in found if allowed.includes(whole_version(candidate.version))]
+
+
+def _of_environment(environment: Path) -> list[Candidate]:
+    """Return the Python of an environment by its files, unless that Python has been removed."""
+    with suppress(ValueError):  # A file of the project may have put a null byte into the path.
+        program = Path(venv_in(environment.parent, environment.name), *PYTHON)
+        if os.path.lexists(program) and not os.path.exists(program):  # noqa: PTH110 - no error
+            return []
+        version = local_version(environment.parent, environment.name)
+        return _from(str(shown_path(environment)), [version])
+    return []
+
+
+def _of_program(program: Path) -> list[Candidate]:
+    """Return the version of a Python that a project names, without running it."""
+    if not os.path.isfile(program):  # noqa: PTH113 - no error
+        return []
+    if of_environment := _of_environment(program.parent.parent):
+        return of_environment
+    return _from(str(program), re.findall(rf"^python{_VERSION}", program.resolve().name))
 
 
 def _folders_of_installs(path: Path, *, is_named: bool) -> list[Path]:
@@ -333,8 +445,8 @@ def _nearest_with_environment(path: Path) -> list[Path]:
     own, current = path.parent.resolve(), Path.cwd()
     usual = working_directory(path).resolve()
     top = repository_of(own, current if usual.is_relative_to(current) else usual)
-    above = (each for each in (own, *own.parents) if each.is_relative_to(top))
-    return [each for each in above if local_version(each)][:1]
+    above = (folder for folder in (own, *own.parents) if folder.is_relative_to(top))
+    return [folder for folder in above if _of_environment(folder / VENV)][:1]
 
 
 def shown_path(path: Path) -> Path:

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING
 from msgspec import structs
 
 from dpip.base.errors import UsageError
-from dpip.base.system.programs import find_program
 from dpip.base.units import short_list
 from dpip.cli.text import printable
 from dpip.features.prefetch import platforms
@@ -26,9 +25,11 @@ from dpip.features.prefetch.reading.needs import (
     Machines,
     Needs,
 )
-from dpip.features.prefetch.reading.project import needs_of
+from dpip.features.prefetch.reading.project import is_for_pip, needs_of
 from dpip.features.prefetch.reading.pythons import (
+    Candidate,
     Pythons,
+    first_deciding,
     minor,
     other_implementation,
     shown_path,
@@ -49,18 +50,19 @@ from dpip.projects.lookup import tool_of
 from dpip.projects.reader import is_project
 from dpip.projects.uv import root_folder
 from dpip.projects.without_builds import working_directory
-from dpip.resolver.inputs import PROJECT_FILE
 from dpip.resolver.markers import environment
+from dpip.tools.pip import PIP
 from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping, Sequence
+    from collections.abc import Iterable, Iterator, Mapping, Sequence
 
     from dpip.base.http.credentials import Login
     from dpip.features.prefetch.reading.unread import UnreadFile
     from dpip.features.prefetch.recordings import Recording
     from dpip.projects.model import PartSelection
     from dpip.resolver.markers.environment import Target
+    from dpip.tools import Tool
 
     Recordings = Mapping[Path, Sequence[Recording]]
 
@@ -73,7 +75,7 @@ class PrefetchRequest:
 
     places: Sequence[Path]
     pythons: Sequence[str] = ()
-    """The default is each Python that a project may use on this machine."""
+    """The default is the Python that a project's tool would take on this machine, and guesses."""
     platforms: Sequence[str] = ()
     """The default is this machine. A name such as "linux" stands for every version of a system."""
     all_versions: bool = False
@@ -83,15 +85,17 @@ class PrefetchRequest:
     excluded: frozenset[str] = frozenset()
     selection: PartSelection | None = None
 
-    def machines(self, usual_pythons: Mapping[str, str]) -> Iterator[Machines]:
+    def machines(self, usual_pythons: Sequence[Candidate]) -> Iterator[Machines]:
         """Yield each Python on each platform. Raises UsageError.
 
         `usual_pythons` are for a request that names none, as `Pythons.candidates` returns them.
         """
-        for python, place in (dict.fromkeys(self.pythons, "--python") or usual_pythons).items():
+        for python, place, is_guess in _all_deciding(self.pythons, "--python") or usual_pythons:
             if not self.platforms:
                 target = self._target(python, None)
-                yield Machines(target, all_versions=self.all_versions, python_from=place)
+                yield Machines(
+                    target, all_versions=self.all_versions, python_from=place, is_guess=is_guess
+                )
             for platform in self.platforms:
                 names_version = bool(_WITH_VERSION.search(platform))
                 yield Machines(
@@ -100,6 +104,7 @@ class PrefetchRequest:
                     all_versions=self.all_versions or not names_version,
                     names_version=names_version,
                     python_from=place,
+                    is_guess=is_guess,
                 )
 
     def _target(self, python: str, platform: str | None) -> Target:
@@ -108,6 +113,10 @@ class PrefetchRequest:
             # This interpreter knows its tags best.
             return structs.replace(target, tags=own.tags)
         return target
+
+
+def _all_deciding(versions: Iterable[str], place: str) -> list[Candidate]:
+    return [Candidate(version, place) for version in dict.fromkeys(versions)]
 
 
 @lru_cache(maxsize=64)
@@ -134,15 +143,13 @@ def read_projects(
     tasks: list[InstallTask] = []
     for project in found.projects:
         chosen = replace(project, selection=request.selection)
-        tasks += _tasks_of(chosen, request, {}, pythons, remote)
-    by_minor = {task.python: task.machines for task in tasks}
-    usual = {each.target.python: each.python_from for each in by_minor.values()}
+        tasks += _tasks_of(chosen, request, (), pythons, remote)
+    usual = _pythons_of_tasks(tasks)
     for requirement in dict.fromkeys(request.requirements):
         tasks += _tasks_of(_project_of_argument(requirement), request, usual, pythons, remote)
     tasks = mark_incidental(_without_covered_projects(tasks, request.places), request.places)
     if request.selection:
         tasks = apply_selection(tasks, request.selection)
-    _note_projects_of_pip([task for task in tasks if not task.is_incidental])
 
     commands: list[Recording] = []
     for folder in folders_in(request.places, recordings):
@@ -160,6 +167,16 @@ def read_projects(
         )
     unread = _unread(request.places, tasks, found.scripts, recordings)
     return ReadProjects(tuple(tasks), unread, found.skipped)
+
+
+def _pythons_of_tasks(tasks: Sequence[InstallTask]) -> list[Candidate]:
+    """Return a candidate for each minor version of some tasks. It is a guess if all of them are."""
+    by_minor: dict[str, Candidate] = {}
+    for task in sorted(tasks, key=lambda task: task.machines.is_guess):
+        machines = task.machines
+        candidate = Candidate(task.target.python, machines.python_from, machines.is_guess)
+        by_minor.setdefault(task.python, candidate)
+    return list(by_minor.values())
 
 
 def with_tasks_of_uv_pip(tasks: Sequence[InstallTask]) -> list[InstallTask]:
@@ -192,24 +209,23 @@ def _project_of_argument(requirement: str) -> LocalProject:
 def _tasks_of(
     project: LocalProject,
     request: PrefetchRequest,
-    usual_pythons: Mapping[str, str],
+    usual_pythons: Sequence[Candidate],
     pythons: Pythons,
     remote: RemoteIncludes,
 ) -> Iterator[InstallTask]:
     # conda brings the Python that its file names.
     in_file = None if request.pythons else conda.pythons_of(project.path)
     of_conda = in_file or []
-    own = [each for each in of_conda if each == minor(_target(None, None).python)]
-    given = dict.fromkeys(request.pythons or own or of_conda[:1], project.path.name)
-    versions = given or usual_pythons
-    if not versions:
-        tool = tool_of(project.path)
-        versions = pythons.candidates(project.path, tool, is_named=project.is_named)
+    own = [version for version in of_conda if version == minor(_target(None, None).python)]
+    given = _all_deciding(request.pythons or own or of_conda[:1], project.path.name)
+    for_pip = is_for_pip(project)
+    tool = PIP if for_pip else tool_of(project.path)
+    versions = given or usual_pythons or _candidates(project, tool, pythons)
     for machines in request.machines(versions):
         needs = needs_of(project, machines.target, remote)
         if needs is None:
             continue
-        if not given and (concern := _about_python(project, machines.target, pythons)):
+        if not given and (concern := _about_python(project, tool, machines.target, pythons)):
             needs = replace(needs, concerns=(*needs.concerns, concern))
         if in_file is not None and len(in_file) != 1:
             reason = "it admits several versions of Python, and conda may choose another one"
@@ -217,11 +233,20 @@ def _tasks_of(
                 reason = "dpip finds no version of Python 3 that fits its line about Python"
             doubt = uncertain(reason, "name each one that you need with --python")
             needs = replace(needs, concerns=(*needs.concerns, doubt))
-        yield InstallTask(project, machines, needs)
+        yield InstallTask(project, machines, needs, is_for_pip=for_pip)
 
 
-def _about_python(project: LocalProject, target: Target, pythons: Pythons) -> Concern | None:
-    tool = tool_of(project.path)
+def _candidates(project: LocalProject, tool: Tool, pythons: Pythons) -> list[Candidate]:
+    """Return a tool's Pythons. If the project may be another tool's, add that one's as guesses."""
+    found = []
+    for possible in dict.fromkeys([tool, tool_of(project.path)]):
+        found += pythons.candidates(project.path, possible, is_named=project.is_named)
+    return first_deciding(found)
+
+
+def _about_python(
+    project: LocalProject, tool: Tool, target: Target, pythons: Pythons
+) -> Concern | None:
     chosen = pythons.chosen(tool)
     if chosen is None:
         return uncertain(f"the variable {tool.name.upper()}_PYTHON is not taken into account")
@@ -275,17 +300,6 @@ def _without_covered_projects(
             line = f"note: {short_list(parts)} counts only as {whole} installs it"
             sys.stderr.write(f"{printable(line)}, with the other packages there\n")
     return [task for task in tasks if task.project not in left_out]
-
-
-def _note_projects_of_pip(tasks: Sequence[InstallTask]) -> None:
-    """Tell those who have uv that an answer about a plain pyproject.toml is not for `uv sync`."""
-    paths = {task.project.path for task in tasks if task.project.path.name == PROJECT_FILE}
-    of_pip = sorted(str(path) for path in paths if not tool_of(path).project_file)
-    if of_pip and find_program(UV.name):
-        sys.stderr.write(
-            f"note: the answer for {printable(short_list(of_pip))} is for `pip install`; if you use"
-            " `uv sync`, run `uv lock` first\n"
-        )
 
 
 def _depends_on(task: InstallTask, other: InstallTask) -> bool:
@@ -356,7 +370,10 @@ def with_trials(task: InstallTask, recordings: Recordings) -> InstallTask:
 
 
 def _tasks_of_additions(
-    folder: Path, commands: Sequence[Recording], request: PrefetchRequest, usual: Mapping[str, str]
+    folder: Path,
+    commands: Sequence[Recording],
+    request: PrefetchRequest,
+    usual: Sequence[Candidate],
 ) -> Iterator[InstallTask]:
     """Yield the tasks for what the commands in a folder have fetched."""
     filenames = [file.filename for each in commands for file in each.files]
@@ -369,7 +386,7 @@ def _tasks_of_additions(
     used = sorted(set(compiled_for).union(*(each.pythons for each in commands)))
     # Whoever names a Python wants each command to work with it.
     groups = [_pythons_of(each) for each in commands if each.files] if request.pythons else [used]
-    recorded = dict.fromkeys(compiled_for or used or [here.python], "the recorded commands")
+    recorded = _all_deciding(compiled_for or used or [here.python], "the recorded commands")
     for machines in request.machines(recorded if compiled_for else usual or recorded):
         found = (x for pythons in groups for x in _about_commands(pythons, machines.target))
         concerns = tuple(dict.fromkeys(found))

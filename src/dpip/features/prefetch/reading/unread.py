@@ -159,10 +159,15 @@ def for_wheelhouse(files: Iterable[UnreadFile]) -> tuple[UnreadFile, ...]:
     return tuple(changed)
 
 
-def mention(files: Sequence[UnreadFile], places: Sequence[Path]) -> None:
-    """Say on standard error what is not included, unless the user has named only lock files."""
+def mention(
+    files: Sequence[UnreadFile], places: Sequence[Path], *, is_brief: bool = False
+) -> str | None:
+    """Say on standard error what is not included, unless the user has named only lock files.
+
+    With `is_brief`, the files of tox and the like get no note. A few words are returned instead.
+    """
     if all(is_lock(place.name) for place in places):
-        return
+        return None
     others = []
     for file in files:
         # Unlike those of tox and the like, conda's packages are the project's own dependencies.
@@ -172,7 +177,11 @@ def mention(files: Sequence[UnreadFile], places: Sequence[Path]) -> None:
         else:
             others.append(file)
     if not others:
-        return
+        return None
+    if is_brief:
+        programs = ("scripts" if file.kind is SCRIPT else file.kind.program for file in others)
+        return f"not for {', '.join(dict.fromkeys(programs))} (see -v)"
     names = short_list(list(dict.fromkeys(file.description for file in others)), MAX_NAMED)
     advice = "; ".join(dict.fromkeys(file.kind.advice for file in others))
     sys.stderr.write(f"note: the packages for {printable(names)} are not included: {advice}\n")
+    return None
