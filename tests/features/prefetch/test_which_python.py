@@ -36,7 +36,8 @@ ACTIVATE = f"python{MIDDLE} -m venv --without-pip ../active"
 
 @pytest.fixture(autouse=True)
 def _pythons(machine: Machine, index: FixtureIndex) -> None:
-    """Put three Pythons on PATH, of which `python` and `python3` are the newest."""
+    """Put three Pythons on PATH, and no environment. `python` and `python3` are the newest."""
+    shutil.rmtree(machine.environ.pop("VIRTUAL_ENV"))
     folder = machine.home / "bin"
     folder.mkdir()
     names = {f"python{version}": version for version in (OLD, MIDDLE, NEW)}

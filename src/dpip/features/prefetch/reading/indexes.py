@@ -68,11 +68,13 @@ def has_indexes_of_pip(project: UserProject) -> bool:
     public = ""
     with suppress(PipMissing):
         public = public_index_url()
-    of_pip = index_behind_pip(load_settings(), os.environ) or public
-    indexes = {url or public for url in project.indexes.with_public(public).urls}
-    return all(
-        url == of_pip or (_stands_for_pypi(url) and _stands_for_pypi(of_pip)) for url in indexes
-    )
+    settings = load_settings()
+
+    def answering(url: str) -> str | None:
+        return index_root((settings.index_url or public) if _stands_for_pypi(url) else url)
+
+    of_pip = answering(index_behind_pip(settings, os.environ) or public)
+    return all(answering(url) == of_pip for url in project.indexes.with_public(public).urls)
 
 
 def is_link_page(url: str) -> bool:

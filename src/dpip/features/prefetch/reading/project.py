@@ -128,14 +128,18 @@ def is_for_pip(project: LocalProject) -> bool:
     with suppress(DpipError):  # `needs_of` reports it.
         read = projects.read(path, ProjectFiles(confines_includes=True))
         read.check_links()
-        of_pip = {
-            setting.name
-            for setting in install_settings("", os.environ)
-            if setting.effect == "obeyed"
-        }
-        has_limits = of_pip - {"index-url", "trusted-host"} or _may_have_cutoff(read, ())
-        return not has_limits and has_indexes_of_pip(read)
+        if any(map(_changes_choice, install_settings("", os.environ))):
+            return False
+        return has_indexes_of_pip(read) and not _may_have_cutoff(read, ())
     return False
+
+
+def _changes_choice(setting: PipSetting) -> bool:
+    """Return whether a setting of pip, other than its index, changes what it downloads."""
+    if setting.name == "find-links":
+        return "://" in setting.value
+    about_connection = {"index-url", "trusted-host", "proxy", "cert", "client-cert"}
+    return setting.effect != "no effect" and setting.name not in about_connection
 
 
 def _is_project_anyway(project: UserProject, needs: Needs) -> bool:
