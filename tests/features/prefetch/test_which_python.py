@@ -31,6 +31,10 @@ PROJECT_FILES = {
     "uv": {"pyproject.toml": f"{SHOP}[tool.uv]\n"},
 }
 RAISE_BOUND = "sed -i.old 's/>=3.12/>=3.13/' pyproject.toml"
+LINK_IN_PYENV = (
+    f"folder=~/.pyenv/versions/{MIDDLE}/bin; mkdir -p $folder;"
+    f" ln -s ~/bin/python{MIDDLE} $folder/python; ln -s python $folder/python3"
+)
 ACTIVATE = f"python{MIDDLE} -m venv --without-pip ../active"
 
 
@@ -82,6 +86,7 @@ def use_poetry(machine: Machine, index: FixtureIndex, *archives: Archive) -> Non
     ("tool", "commands", "variables"),
     [
         ("poetry", "", {}),
+        ("poetry", f"rm ~/bin/python; {LINK_IN_PYENV}", {}),
         ("poetry", f"poetry env use {MIDDLE}; poetry env use {OLD}", {}),
         ("poetry", f"poetry env use {OLD}", {"POETRY_VIRTUALENVS_PATH": "~/elsewhere"}),
         ("poetry", f"poetry config --local cache-dir ~/own; poetry env use {OLD}", {}),

@@ -171,7 +171,11 @@ class Pythons:
         versions = re.findall(f"^{_VERSION}", search.request or "")
         if requested := _fitting(_from(search.requested_in, versions), allowed):
             return requested
-        preferred = self._on_path(search.programs, path.parent) or self._running(tool)
+        preferred = self._on_path(search.programs, path.parent)
+        if not preferred and tool is POETRY and search.programs:
+            # It also finds the programs named `python` in pyenv's folders.
+            preferred = _from("pyenv", self._of_pyenv[:1])
+        preferred = preferred or self._running(tool)
         usual = self._on_path(("python3", "python"), path.parent)
         new = _fitting(preferred or usual, allowed) or self._newest_first(allowed)
         spare = _fitting(self._in_environments(search.spare_environments), allowed)
@@ -333,10 +337,13 @@ class Pythons:
         return sorted(versions, key=lambda version: version == minor(version))
 
     @cached_property
+    def _of_pyenv(self) -> list[str]:
+        return self._in_folder(Path(self._environ.get("PYENV_ROOT") or "~/.pyenv", "versions"))
+
+    @cached_property
     def _installed(self) -> list[str]:
-        pyenv = self._in_folder(Path(self._environ.get("PYENV_ROOT") or "~/.pyenv", "versions"))
         on_path = self._versions_of(_NAMES_WITH_VERSION, self._path)
-        return list(filter(None, (self._active, *self._managed, *on_path, *pyenv)))
+        return list(filter(None, (self._active, *self._managed, *on_path, *self._of_pyenv)))
 
     def _versions_of(self, names: Iterable[str], path: str) -> list[str]:
         """Return the versions of the programs with these names on a search path, if they run."""
