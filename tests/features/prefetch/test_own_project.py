@@ -104,7 +104,7 @@ def test_one_note_covers_other_programs(machine: Machine) -> None:
     hooks = "repos: [{repo: 'https://git.example/hooks'}]"
     others = {"tox.ini": "[tox]", "noxfile.py": "import nox", ".pre-commit-config.yaml": hooks}
     write(machine, {"pylock.toml": 'lock-version = "1.0"'} | others)
-    [note] = machine.dpip("prefetch").stderr.splitlines()
+    [note] = machine.dpip("prefetch", "-v").stderr.splitlines()
     assert note.startswith("note: ")
     assert all(name in note for name in others)
     named = machine.dpip("prefetch", "pylock.toml", "--json")

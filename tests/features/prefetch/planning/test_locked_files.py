@@ -36,7 +36,9 @@ class View(IndexView):
     is_offline = False
     files: Sequence[File] = (OLD, NEW)
 
-    def page(self, name: str, order: IndexOrder) -> ProjectPage | UnavailableFact:
+    def page(
+        self, name: str, order: IndexOrder, _pinned: object = ()
+    ) -> ProjectPage | UnavailableFact:
         return linked_project(name, self.files) or UnavailableFact("refused", "no such page")
 
 
