@@ -42,6 +42,8 @@ class PythonSearch(NamedTuple):
     """The name of the file or the variable that has the `request`."""
     programs: tuple[str, ...] = ()
     """The names that the tool looks for on PATH, before it takes the Python that it runs on."""
+    takes_pyenv: bool = False
+    """Whether the tool takes pyenv's newest Python if PATH has none of the `programs`."""
     spare_environments: tuple[Path, ...] = ()
     """The environments that the tool reuses only if it would choose their Python anyway."""
 
@@ -80,8 +82,10 @@ def _of_poetry(folder: Path, active: Path | None, environ: Mapping[str, str]) ->
         environments.append(folder / VENV)
     if _is_off(setting("virtualenvs.create")):
         return PythonSearch(tuple(environments))
-    programs = () if _is_on(setting("virtualenvs.use-poetry-python")) else ("python",)
-    return PythonSearch((*environments, *selected), programs=programs, spare_environments=central)
+    search = PythonSearch((*environments, *selected), spare_environments=central)
+    if _is_on(setting("virtualenvs.use-poetry-python")):
+        return search
+    return search._replace(programs=("python",), takes_pyenv=True)
 
 
 def _of_pdm(folder: Path, active: Path | None, environ: Mapping[str, str]) -> PythonSearch:

@@ -30,7 +30,6 @@ from dpip.projects.pip_settings import read_pip_settings
 from dpip.projects.reader import is_project
 from dpip.projects.uv import settings_of_uv_pip
 from dpip.tools import is_lock
-from dpip.tools.pip import PIP
 from dpip.tools.pipenv import PIPENV
 
 if TYPE_CHECKING:
@@ -119,7 +118,7 @@ def is_for_pip(project: LocalProject) -> bool:
     path = project.path
     if not is_project(path):
         return False
-    if tool_of(path) is PIP:
+    if not tool_of(path).project_file:
         return True
     if project.selection or not names_no_tool(path):
         return False

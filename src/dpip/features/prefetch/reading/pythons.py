@@ -39,7 +39,6 @@ from dpip.resolver.inputs import PROJECT_FILE
 from dpip.resolver.markers.environment import current_target
 from dpip.tools import command_line
 from dpip.tools.pip import PIP
-from dpip.tools.poetry import POETRY
 from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
@@ -172,8 +171,7 @@ class Pythons:
         if requested := _fitting(_from(search.requested_in, versions), allowed):
             return requested
         preferred = self._on_path(search.programs, path.parent)
-        if not preferred and tool is POETRY and search.programs:
-            # It also finds the programs named `python` in pyenv's folders.
+        if not preferred and search.takes_pyenv:
             preferred = _from("pyenv", self._of_pyenv[:1])
         preferred = preferred or self._running(tool)
         usual = self._on_path(("python3", "python"), path.parent)
@@ -274,8 +272,6 @@ class Pythons:
 
         Returns None if its value is neither a version nor a Python that runs.
         """
-        if tool is POETRY:
-            return ""  # It has no such variable.
         value = self._environ.get(f"{tool.name.upper()}_PYTHON", "")
         if not value or re.fullmatch(_VERSION, value):
             return value
