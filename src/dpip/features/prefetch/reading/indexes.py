@@ -63,6 +63,20 @@ def with_indexes(needs: Needs, project: UserProject) -> Needs:
     )
 
 
+def has_indexes_of_pip(project: UserProject) -> bool:
+    """Return whether a project's tool asks only the index that pip would ask. Raises DpipError."""
+    public = ""
+    with suppress(PipMissing):
+        public = public_index_url()
+    settings = load_settings()
+
+    def answering(url: str) -> str | None:
+        return index_root((settings.index_url or public) if _stands_for_pypi(url) else url)
+
+    of_pip = answering(index_behind_pip(settings, os.environ) or public)
+    return all(answering(url) == of_pip for url in project.indexes.with_public(public).urls)
+
+
 def is_link_page(url: str) -> bool:
     """Return whether the node can keep a page of --find-links. It keeps none with a query."""
     return bool(index_root(url)) and "${" not in url and "?" not in url
