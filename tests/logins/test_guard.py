@@ -47,6 +47,13 @@ def test_a_hidden_name_stops_the_command(office: Office, command, how, option) -
     office.assert_has_companys_package(office.run(command))
 
 
+def test_no_trial_builds_what_the_guard_has_stopped(office: Office) -> None:
+    office.hide("404")
+    require(office, PRIVATE)
+    done = office.machine.dpip("prefetch", "--build", "requirements.txt", code=None)
+    office.assert_stopped(done, HOW_TO_LOG_IN)
+
+
 def test_a_403_that_pip_passes_over_is_a_denial(office: Office) -> None:
     office.hide("403")
     require(office, PRIVATE)

@@ -175,6 +175,22 @@ def test_a_variable_in_a_url(office: Office, command, variables, why) -> None:
     assert not office.company.requests
 
 
+def test_a_variable_in_the_url_of_a_page_of_links(office: Office) -> None:
+    office.hide("404")
+    office.company.switches.json = False
+    url = office.company.url_with(USER, "${TOKEN}")
+    office.machine.write({"requirements.txt": f"--find-links {url}{PRIVATE}/\n{PRIVATE}\n"})
+    done = office.run("prefetch", TOKEN=PASSWORD)
+    assert done.returncode != 0
+    assert "does not read ${TOKEN}" in done.stdout + done.stderr
+    assert not office.pypi.count("/packages/")
+    assert not office.company.requests
+
+    write(office.machine.home / ".netrc", f"machine 127.0.0.1 login {USER} password {PASSWORD}\n")
+    office.pypi.projects.pop(PRIVATE)
+    office.assert_has_companys_package(office.run("prefetch", TOKEN=PASSWORD))
+
+
 def test_netrc_stands_in_for_a_variable(office: Office) -> None:
     office.hide("redirect")
     url = office.company.url_with(USER, "${TOKEN}")

@@ -308,6 +308,8 @@ def _build(
     os.environ["DPIP_HOME"] = str(loaded.home.absolute())
     node, pythons = HomeNode(loaded, ensure_current(loaded)), Pythons(os.environ)
     for task, plan in zip(tasks, fetched.plans, strict=True):
+        if plan.needs_login:
+            continue
         if not quiet:
             doing = f"installing a copy of {task.project} with Python {task.python}"
             sys.stderr.write(f"dpip: {printable(doing)}\n")

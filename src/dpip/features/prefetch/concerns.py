@@ -26,6 +26,8 @@ class ConcernKind(enum.Enum):
     """A file is known to be needed, and cannot be had."""
     UNSOLVED = enum.auto()
     """dpip cannot follow a requirement, or finds no solution. The project's own tool may."""
+    LOGIN_NEEDED = enum.auto()
+    """An index may hide a package. A trial could build a stranger's in its place, so none runs."""
     HIDDEN_DEPENDENCIES = enum.auto()
     """A file has dependencies that only its tool can find, as when setup.py computes them."""
     UNBUILT = enum.auto()
@@ -79,6 +81,7 @@ class Concern:
         return self.kind in {
             ConcernKind.MISSING,
             ConcernKind.UNSOLVED,
+            ConcernKind.LOGIN_NEEDED,
             ConcernKind.HIDDEN_DEPENDENCIES,
         }
 

@@ -147,8 +147,11 @@ class PrefetchClient:
         self.relay.named_files.add_link_pages([url])
         if archive_at(url).filename.endswith(ARCHIVE_SUFFIXES):
             return  # It is no page, and is downloaded if it is needed.
+        transport = self.resolver((OWN,)).transport
+        if self.login_guard.missing_login(url, transport.credentials):
+            return  # The resolver stops for that, and says why.
         with suppress(DpipError):
-            get(self.resolver((OWN,)).transport, url, {"Accept": "text/html"}, MAX_PAGE_SIZE)
+            get(transport, url, {"Accept": "text/html"}, MAX_PAGE_SIZE)
         self.relay.wait_for_pages()
 
     def page(

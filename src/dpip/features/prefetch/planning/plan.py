@@ -6,6 +6,8 @@ from dataclasses import dataclass, replace
 from itertools import chain
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
+from dpip.features.prefetch.concerns import ConcernKind
+
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
@@ -77,6 +79,11 @@ class Plan:
     """The command of a trial install that has succeeded without the network."""
     on_team_node: tuple[str, ...] = ()
     """After `--check`: the files that a member has yet to get from its team's snapshots."""
+
+    @property
+    def needs_login(self) -> bool:
+        """Whether an index has stopped the plan for lack of a login."""
+        return any(concern.kind is ConcernKind.LOGIN_NEEDED for concern in self.concerns)
 
     @classmethod
     def sum(cls, plans: Iterable[Plan]) -> Plan:

@@ -87,7 +87,7 @@ class Planner:
         if self._view.is_offline:
             # Only the home needs such pages. A snapshot answers for every index.
             plan = plan.with_concerns(self._about_unanswered(plan.looked_up, order))
-        return with_recordings(plan, self._view, task)
+        return plan if plan.needs_login else with_recordings(plan, self._view, task)
 
     def store_answers_for_locking(self, task: InstallTask) -> None:
         """Store the "not found" of the indexes that uv asks in vain when it locks again.

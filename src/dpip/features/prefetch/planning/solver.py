@@ -19,7 +19,7 @@ from msgspec.structs import astuple, replace
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root
 from dpip.base.packages.requires_python import RequiresPython
-from dpip.features.prefetch.concerns import Concern, in_one_line, unsolved
+from dpip.features.prefetch.concerns import Concern, ConcernKind, in_one_line, unsolved
 from dpip.features.prefetch.planning.pip_releases import SearchAsPip
 from dpip.features.prefetch.planning.required import (
     all_requirements,
@@ -30,7 +30,7 @@ from dpip.features.prefetch.reading.pythons import without_stand_ins
 from dpip.projects.pip import PIP_RULE
 from dpip.projects.reader import request_without
 from dpip.resolver import Solution, UserRequirement
-from dpip.resolver.errors import DirectNeedsBuild
+from dpip.resolver.errors import DirectNeedsBuild, LoginNeeded
 from dpip.resolver.inputs import parse_dependency
 from dpip.resolver.markers.environment import Target
 
@@ -135,6 +135,8 @@ class ToolSolver:
             if isinstance(result, Solution):
                 return result
             reason = self._conclusion(result.explanation)
+        except LoginNeeded as error:
+            return Concern(ConcernKind.LOGIN_NEEDED, in_one_line(error))
         except DpipError as error:
             reason, needs_build = in_one_line(error), isinstance(error, DirectNeedsBuild)
         return unsolved(without_stand_ins(reason, request.target), needs_build=needs_build)

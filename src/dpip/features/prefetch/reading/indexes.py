@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.http.credentials import split_policy
 from dpip.base.http.own_urls import is_of_any_setup
-from dpip.base.http.urls import index_root
+from dpip.base.http.urls import index_root, without_credentials
 from dpip.base.pip.indexes import is_public_index, public_index_url
 from dpip.base.pip.program import PipMissing
 from dpip.client.node.own_urls import index_behind_pip, own_urls
@@ -40,7 +40,8 @@ def with_indexes(needs: Needs, project: UserProject) -> Needs:
     parts = project.requirements if needs.requirements else []
     sources = [x.index for inputs, _ in parts for x in inputs.sources if x.index]
     more = [NamedIndex(url, is_explicit=True) for url in sources]
-    more += (NamedIndex(url, is_flat=True) for url in settings.find_links if is_link_page(url))
+    pages = [NamedIndex(url, is_flat=True) for url in settings.find_links if is_link_page(url)]
+    more += map(_without_unread_login, pages)
 
     def completed(indexes: Indexes) -> Indexes:
         used = (each for each in indexes.declared if each.is_default or not each.is_explicit)
@@ -50,7 +51,7 @@ def with_indexes(needs: Needs, project: UserProject) -> Needs:
     # Scripts and members have rows of their own, which only their sources name.
     policies = (split_policy(url) for inputs, _ in parts for url in inputs.credentials)
     of_sources = [NamedIndex(url, authenticate=policy) for url, policy in policies]
-    declared = (*of_sources, *configured, *project.indexes.declared, *more)
+    declared = (*of_sources, *configured, *project.indexes.declared, *more, *pages)
     known = known_logins((*needs.indexes.declared, *declared), os.environ)
     for inputs, _ in parts:
         known |= inputs.known_logins
@@ -78,8 +79,16 @@ def has_indexes_of_pip(project: UserProject) -> bool:
 
 
 def is_link_page(url: str) -> bool:
-    """Return whether the node can keep a page of --find-links. It keeps none with a query."""
-    return bool(index_root(url)) and "${" not in url and "?" not in url
+    """Return whether a page of --find-links is taken into account.
+
+    The node keeps none with a query. One with a variable counts all the same: it may have private
+    names, so the lack of its login must stop the project.
+    """
+    return bool(index_root(url)) and ("${" in url or "?" not in url)
+
+
+def _without_unread_login(page: NamedIndex) -> NamedIndex:
+    return page._replace(url=without_credentials(page.url)) if "${" in page.url else page
 
 
 def _for_file_of_pip(needs: Needs, project: UserProject, of_pip: Indexes) -> Needs:
