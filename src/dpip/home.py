@@ -176,6 +176,8 @@ class Home:
     """Tells this server of a team from the others. A restored backup is another server."""
     start_failure = _Entry("node.failed")
     """Why the last start in the background has failed. A node that gets ready removes it."""
+    network_mark = _Entry("node.network")
+    """Why the node's proxy or certificates fail, see `dpip.node.health.network_settings`."""
     node_users = _Entry("node.users")
     """A file for each command that is using the node."""
     claims = _Entry("node.claims")
@@ -331,7 +333,8 @@ def _has_content(path: Path) -> bool:
 def belongs_to_process(path: Path) -> bool:
     """Return whether a path, relative to a home, is a lock, or a record or a log of its node."""
     of_commands = (Home.node_users, Home.claims)
-    of_node = (Home.node_record, Home.server_id, Home.start_failure, Home.log, *of_commands)
+    marks = (Home.start_failure, Home.network_mark)
+    of_node = (Home.node_record, Home.server_id, Home.log, *marks, *of_commands)
     return path.suffix == ".lock" or str(path).startswith(tuple(map(str, of_node)))
 
 

@@ -7,6 +7,7 @@ The test and the benchmark of the day share it. Both users are in a network of t
 from __future__ import annotations
 
 import contextlib
+import re
 import shutil
 import ssl
 import sys
@@ -25,6 +26,7 @@ from tests.lib.lan import LanMachine, Network
 from tests.lib.namespaces import ip
 from tests.lib.programs import INSTALLED_DPIP, require
 from tests.lib.public_index import PublicIndex
+from tests.lib.waiting import until
 from tests.lib.wheels import wheel
 
 from dpip.ipc.certificates import certificate_for
@@ -108,6 +110,10 @@ class Day:
         self._network, self._tool = network, tool
         self._clock = WallClock(folder / "clock")
         self._releases = 0
+        self.shell_notes: dict[str, str] = {}
+        """What a new shell has printed after each step."""
+        self.advice = ""
+        """What a new shell has printed when the proxy was lost."""
         self.laptop = network.machine("laptop", has_index=False)
         self._plain = network.machine("plain", has_index=False)
         self._machines = self.laptop, self._plain
@@ -126,8 +132,8 @@ class Day:
         yield self._step("signed in", lambda: self._lead_pypi_to(FIRST_ADDRESS))
         yield self._step("a VPN", self._cut_connections)
         yield self._step("a changed address", self._move_pypi)
-        yield self._step("a proxy", lambda: self._use_proxy(self.index.origin))
-        yield self._step("a lost proxy", lambda: self._use_proxy(None))
+        yield self._step("a proxy", self._enter_office)
+        yield self._step("a lost proxy", self._leave_office)
         self._install(self.laptop, ["lamp"])
         stored = frozenset({f"lamp-{self._releases}.0"})
         self._travel(has_network=False)
@@ -155,7 +161,12 @@ class Day:
 
     def _compare(self, name: str, wanted: frozenset[str]) -> Step:
         names = sorted(release.partition("-")[0] for release in wanted)
-        return Step(name, wanted, *(self._install(machine, names) for machine in self._machines))
+        step = Step(name, wanted, *(self._install(machine, names) for machine in self._machines))
+        self.shell_notes[name] = self._open_shell()
+        return step
+
+    def _open_shell(self) -> str:
+        return self.laptop.call("sh", "-c", ". ~/.profile").stderr
 
     def _install(self, machine: LanMachine, names: list[str]) -> Run:
         target = machine.home / "target"
@@ -194,18 +205,24 @@ class Day:
         ip(f"addr del {FIRST_ADDRESS}/32 dev lan")
         self._lead_pypi_to(SECOND_ADDRESS)
 
-    def _use_proxy(self, proxy: str | None) -> None:
-        """Enter or leave an office, where nothing but a proxy leads to PyPI."""
-        self._enter_network(None if proxy else SECOND_ADDRESS)
-        if proxy is None:
-            self.index.stop()
+    def _enter_office(self) -> None:
+        """Enter a network in which nothing but a proxy leads to PyPI."""
+        self._enter_network(None)
+        for machine in self._machines:
+            machine.environ |= dict.fromkeys(_PROXY_VARIABLES, self.index.origin)
+        self.laptop.run("dpip node restart")
+
+    def _leave_office(self) -> None:
+        """Lose the proxy, and do what a new shell says after an install has failed."""
+        self._enter_network(SECOND_ADDRESS)
+        self.index.stop()
         for machine in self._machines:
             for name in _PROXY_VARIABLES:
-                if proxy is None:
-                    del machine.environ[name]
-                else:
-                    machine.environ[name] = proxy
-        self.laptop.run("dpip node restart")
+                del machine.environ[name]
+        self._install(self.laptop, [self._add()])
+        self.advice = until(self._open_shell)
+        [command] = re.findall("`(.+?)`", self.advice)
+        self.laptop.run(command)
 
 
 @contextlib.contextmanager

@@ -29,6 +29,9 @@ def test_a_laptops_day(tmp_path: Path, tool: str) -> None:
             assert step.plain.installed is None, step
         else:
             assert step.with_dpip.installed == step.plain.installed == step.wanted, step
+    [advice] = day.advice.splitlines()
+    assert advice.startswith("dpip: The node cannot reach its proxy ")
+    assert day.shell_notes == dict.fromkeys(steps, "")
     runs = {name: step.with_dpip for name, step in steps.items()}
     # After a sleep, no old connection is even tried.
     assert runs["a sleep"].events[DEAD] == 0

@@ -16,6 +16,7 @@ import sys
 
 from dpip import __version__
 from dpip.base import debug_log
+from dpip.base.system import uv_preview
 from dpip.base.system.streams import use_utf8
 from dpip.cli.streams import guarded, hiding_secrets, verbatim
 
@@ -104,6 +105,7 @@ def run_command_line(argv: Sequence[str], table: CommandTable) -> int:
     """Run one command line and return its exit code. Errors are printed without a traceback."""
     if "DPIP_OUTSIDE" in os.environ:
         _leave_proxy()
+    uv_preview.remove_added_feature(os.environ)
     names = argv if argv and argv[0].startswith("-") else argv[:1]
     if _RUN_USERS_CODE.isdisjoint(names) and not ("prefetch" in names and "--" in argv):
         _drop_relative_path()

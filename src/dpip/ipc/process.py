@@ -105,8 +105,14 @@ def is_locked(home: Path) -> bool:
 
 
 @contextlib.contextmanager
-def node_record(home: Path, url: str, stop_timeout: float | None = None) -> Iterator[None]:
-    """Write `node.json`, and delete it at the end."""
+def node_record(
+    home: Path, url: str, stop_timeout: float | None = None
+) -> Iterator[Callable[[], None]]:
+    """Write `node.json`, and delete it at the end.
+
+    Yields a function that writes the file again if it is missing. Without the file, commands would
+    take the node for one that is starting, and could not even stop it.
+    """
     path = Home(home).node_record
     variables = json.loads(os.environ.get(STARTED_WITH, "null"))
     pid, started = this_process()
@@ -123,11 +129,19 @@ def node_record(home: Path, url: str, stop_timeout: float | None = None) -> Iter
     )
     temporary = path.with_suffix(".tmp")
     text = json.dumps(record._asdict()) + "\n"
-    with disk_errors(path):
-        temporary.write_text(text)
-        replace(temporary, path)
+
+    def write() -> None:
+        with disk_errors(path):
+            temporary.write_text(text)
+            replace(temporary, path)
+
+    def restore() -> None:
+        if not path.exists():
+            write()
+
+    write()
     try:
-        yield
+        yield restore
     finally:
         # On a disk that has become read-only, the file stays, but names no running process.
         with contextlib.suppress(OSError):

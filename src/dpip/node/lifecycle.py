@@ -16,6 +16,7 @@ from dpip.node.admin.settings import Launch
 from dpip.node.application import NodeApplication
 from dpip.node.foundation import TRAFFIC_MARK
 from dpip.node.health.losses import HOME_CHECK_INTERVAL
+from dpip.node.health.network_settings import NetworkMark
 from dpip.node.health.problems import BUCKET_INTERVAL, CHECK_INTERVAL
 from dpip.node.http import server
 from dpip.node.http.connection import MAX_TLS_STRANGERS
@@ -52,6 +53,7 @@ class Node:
         self._services = extensions.services
         self._kept_pages = KeptPages(self.stored.state, self.stored.catalog)
         self._kept_at_commit = -1
+        self._network_mark = NetworkMark(self.settings, self.index.upstream)
         self._serving_https = asyncio.Lock()
         self.https_tried = asyncio.Event()
         """Set when the port for HTTPS listens, or when the first attempt at that has failed."""
@@ -61,6 +63,7 @@ class Node:
 
     def prepare(self, url: str) -> None:
         """Tell the features at which `url` the node listens, before anybody else learns that."""
+        self._network_mark.prepare()
         for service in self._services:
             service.prepare(url)
 
@@ -95,6 +98,7 @@ class Node:
             start("check of the bucket", self.core.problems.check_bucket, every=BUCKET_INTERVAL)
         if not self.settings.offline:
             start("upstream", self.index.upstream.watch)
+            start("check of the proxy", self._network_mark.watch)
 
     async def aclose(self) -> None:
         """Stop all tasks and transfers, then close connections and stores."""

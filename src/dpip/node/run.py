@@ -20,6 +20,7 @@ from dpip.home import Home
 from dpip.ipc import process
 from dpip.node.access.public_services import describe_clients, is_reachable
 from dpip.node.http.server import serve
+from dpip.node.lifecycle import RELOAD_INTERVAL
 from dpip.node.monitoring.logs import logging_to
 from dpip.settings import load
 
@@ -162,7 +163,7 @@ async def serve_until_stopped(node: Node, on_ready: Callable[[str], None]) -> No
 
         def ready(url: str) -> None:
             node.prepare(url)
-            until_stopped.enter_context(
+            restore_record = until_stopped.enter_context(
                 process.node_record(settings.home, url, settings.stop_timeout)
             )
             with contextlib.suppress(OSError):
@@ -175,6 +176,12 @@ async def serve_until_stopped(node: Node, on_ready: Callable[[str], None]) -> No
             else:
                 until_stopped.callback(asyncio.create_task(announce_after_https(url)).cancel)
             node.start_background(url)
+
+            async def keep_record() -> None:
+                # Not in a thread, which might write the file after the node has deleted it.
+                restore_record()
+
+            node.supervisor.start("record of the node", keep_record, every=RELOAD_INTERVAL)
 
         try:
             await serve(

@@ -456,7 +456,7 @@ def test_doctor_names_the_setting_that_overrides_the_setup(tmp_path: Path) -> No
 @pytest.mark.full
 def test_a_script_is_told_what_to_type(user: Path) -> None:
     command = json.loads(dpip("setup", "--json").stdout)["uv"]["command"]
-    assert f"first run `{command}`" in dpip("setup").stdout
+    assert f"or first run `{command}`" in dpip("setup").stdout
     doctor = dpip("doctor")
     assert doctor.returncode == 1
     assert f"this shell lacks the variables of `dpip setup`: run `{command}`" in doctor.stdout

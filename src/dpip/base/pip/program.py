@@ -55,10 +55,9 @@ def environment_python(environ: Mapping[str, str] = os.environ) -> Path:
 def has_pip(python: Path) -> bool:
     """Return whether a Python has pip, if possible without starting it."""
     # The Pythons of virtual environments are links to the same file, so the folder counts too.
-    is_this_python = (
-        python.samefile(sys.executable) and python.parent == Path(sys.executable).parent
-    )
-    if is_this_python:
+    own_python = Path(sys.executable)
+    # A node may outlive its Python.
+    if python.parent == own_python.parent and own_python.exists() and python.samefile(own_python):
         # Not `importlib.util.find_spec`: setuptools hooks into that, and imports more for "pip".
         return PathFinder.find_spec("pip") is not None
     for place in SITE_PACKAGES:

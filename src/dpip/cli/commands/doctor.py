@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 
 from dpip import settings
 from dpip.base.errors import DpipError, NotRunning
+from dpip.base.system import uv_preview
 from dpip.cache.upstream_index import UNVERIFIED_HINT, upstream_of
 from dpip.cli.additions import CommandTable, DoctorReport
 from dpip.cli.arguments import add_json
@@ -23,7 +24,13 @@ from dpip.client.setup import network, service
 from dpip.client.setup.inspection import plain_tools, unverified_upstream
 from dpip.client.setup.plan import port_problem
 from dpip.client.setup.record import SetupRecord
-from dpip.client.setup.setup import LOST_TEAM, LOST_TEAM_HINT, has_lost_team
+from dpip.client.setup.setup import (
+    LOST_TEAM,
+    LOST_TEAM_HINT,
+    harm_of_preview_feature,
+    has_lost_team,
+    scope_with_preview_feature,
+)
 from dpip.client.setup.versions import Versions, find_versions
 from dpip.home import check_format
 from dpip.ipc.starting import started_node
@@ -110,6 +117,7 @@ def _examine(config: Settings, command_table: CommandTable) -> _Findings:
             _lost_team(config),
             _saved_network(config.home),
             _unverified(config, record),
+            _preview_feature(),
             *of_features,
         ],
         of_folder=[examine(config) for examine in command_table.doctor_of_folder()],
@@ -196,6 +204,19 @@ def _unverified(config: Settings, record: SetupRecord) -> DoctorReport:
         f"    hint: {UNVERIFIED_HINT}",
     ]
     return DoctorReport({"unverified_upstream": True}, lines, failed=bool(record.node))
+
+
+def _preview_feature() -> DoctorReport:
+    """Warn if the variable that keeps a current uv quiet breaks something here."""
+    scope = scope_with_preview_feature(os.environ)
+    if scope is None or (harm := harm_of_preview_feature(os.environ)) is None:
+        return DoctorReport({}, [])
+    option = " --global" if scope == "global" else ""
+    lines = [
+        f"warning: `dpip setup` has set {uv_preview.VARIABLE}, so {harm}",
+        f"    hint: run `dpip setup{option} --uv compatible`, or use `dpip run -- uv`",
+    ]
+    return DoctorReport({"uv_preview_problem": harm}, lines)
 
 
 def _saved_network(home: Path) -> DoctorReport:

@@ -18,7 +18,7 @@ from dpip.base.errors import (
     UsageError,
 )
 from dpip.base.http.urls import without_credentials
-from dpip.base.system import users
+from dpip.base.system import users, uv_preview
 from dpip.base.system.programs import find_program
 from dpip.cache.upstream_index import UNVERIFIED_HINT
 from dpip.cli.arguments import add_json
@@ -28,7 +28,6 @@ from dpip.client.node import control
 from dpip.client.setup import setup, shell_files
 from dpip.client.setup.applying import apply, with_marks_repaired
 from dpip.client.setup.inspection import plain_tools, unverified_upstream
-from dpip.client.setup.plain_tools import FIRST_UV_TEXT
 from dpip.client.setup.plan import SetupPlan, make_plan, own_settings, port_problem
 from dpip.client.setup.record import SetupRecord
 from dpip.client.setup.setup import UV_TOML_DRAWBACK, UvConfigMethod
@@ -42,8 +41,12 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
 
 _ABOUT_MALWARE_FEED = (
-    "to block known malware, run `dpip config set osv_feeds on`. The node then asks a third party,"
-    " osv.dev, for its list every five minutes, and needs about 120 MB more memory for it"
+    "to block known malware, run `dpip config set osv_feeds on`. The node then polls a third party,"
+    " osv.dev, and needs 120 MB more memory"
+)
+ABOUT_UV_CACHE = (
+    "uv will not find what it has cached without dpip: before a trip, run `dpip prefetch` in each"
+    " project"
 )
 NO_SERVICE_HELP = "Install no service; new shells start the node instead"
 
@@ -71,7 +74,8 @@ def add_uv_option(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--uv",
         choices=[method.value for method in UvConfigMethod],
-        help="Configure uv with environment variables (default), or only in the file uv.toml."
+        help="Configure uv with environment variables (default); with all of them but"
+        f" {uv_preview.VARIABLE}, at which some older versions stop; or only in the file uv.toml."
         f" That needs no shell, but {UV_TOML_DRAWBACK}",
     )
 
@@ -185,7 +189,7 @@ def _summary(plan: SetupPlan) -> dict[str, Any]:
     if upstream := plan.own_settings["index_url"]:
         summary["upstream"] = without_credentials(upstream)
     if "uv" in plan.tools:
-        summary["uv"] = _about_uv(plan.scope, plan.uv_method, plan.indexes)
+        summary["uv"] = _about_uv(plan)
     return summary
 
 
@@ -212,28 +216,21 @@ def _default_uv_method(scope: str, *, may_ask: bool) -> UvConfigMethod:
     return UvConfigMethod.FILE if confirm(note, "Write that key?") else method
 
 
-def _about_uv(scope: str, method: UvConfigMethod, indexes: Mapping[str, str]) -> dict[str, Any]:
+def _about_uv(plan: SetupPlan) -> dict[str, Any]:
     """Return the way, the `command` that sets its variables or None, and `notes` on what holds."""
-    if method is UvConfigMethod.FILE:
-        return {"way": method, "command": None, "notes": [f"the key in uv.toml {UV_TOML_DRAWBACK}"]}
-    command = shell_files.command_for(shell_files.script_path(scope, os.environ))
-    shells, option = ("login shells", " --global") if scope == "global" else ("shells", "")
-    reach = (
-        f"uv uses the node in new {shells}. In this shell, in cron jobs and in CI,"
-        f" first run `{command}`"
-    )
-    older = f"a uv older than {FIRST_UV_TEXT} works as before, without the node and its rules"
-    other_way = (
-        "uv will warn that proxy indexes are experimental, which is harmless."
-        f" `dpip setup{option} --uv file` turns that warning off, but an older uv then fails"
-    )
-    notes = [reach, older, other_way]
-    if setup.chosen_indexes(indexes):
-        notes.append(
-            "the variables name indexes in uv.toml, so `uv --no-config` works only after"
-            f" `unset {PROXY_VARIABLE}`"
-        )
-    return {"way": method, "command": command, "notes": notes}
+    if plan.uv_method is UvConfigMethod.FILE:
+        notes = [f"the key in uv.toml {UV_TOML_DRAWBACK}", ABOUT_UV_CACHE]
+        return {"way": plan.uv_method, "command": None, "notes": notes}
+    command = shell_files.command_for(shell_files.script_path(plan.scope, os.environ))
+    shell = "login shell" if plan.scope == "global" else "shell"
+    notes = [f"for uv, open a new {shell}, or first run `{command}`", ABOUT_UV_CACHE]
+    if plan.why_uv_warns:
+        notes.append(f"uv will warn that proxy indexes are experimental; {plan.why_uv_warns}")
+        if uv_preview.ADDED_MARK in os.environ:
+            notes.append(f"shells may inherit {uv_preview.VARIABLE} until you log in again")
+    if setup.chosen_indexes(plan.indexes):
+        notes.append(f"`uv --no-config` works only after `unset {PROXY_VARIABLE}`")
+    return {"way": plan.uv_method, "command": command, "notes": notes}
 
 
 def about_open_shells(restored: Iterable[str]) -> list[str]:
@@ -254,11 +251,23 @@ def describe(answer: dict[str, Any], *, dry_run: bool) -> Iterator[str]:
         has_check = any(each["tool"] == setup.SHELLS for each in answer["changed"])
         later = "the next shell starts it" if has_check else "run `dpip node start`"
         yield f"started: {answer['service'] or f'now; after a restart, {later}'}"
-    for each in answer["changed"]:
-        yield f"{'would change' if dry_run else 'changed'}: {each['path']} ({each['tool']})"
+    if dry_run:
+        yield from (f"would change: {file['path']} ({file['tool']})" for file in answer["changed"])
+    else:
+        yield from _describe_changes(answer["changed"])
     if answer["uv"]:
         yield from (f"note:    {note}" for note in answer["uv"]["notes"])
     yield from describe_problems(answer)
+
+
+def _describe_changes(changed: Iterable[Mapping[str, str]]) -> Iterator[str]:
+    """Yield one line for each tool, with the user's files and without dpip's own scripts."""
+    paths_by_tool: dict[str, list[str]] = {}
+    for file in changed:
+        if Path(file["path"]).name not in {shell_files.SCRIPT_NAME, shell_files.CHECK_NAME}:
+            paths_by_tool.setdefault(file["tool"], []).append(file["path"])
+    for tool, paths in paths_by_tool.items():
+        yield f"changed: {', '.join(paths)} ({tool})"
 
 
 def describe_problems(answer: dict[str, Any]) -> Iterator[str]:

@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.client.command.command_files import ToolCommand
+    from dpip.ipc.answers import RefusalJson
     from dpip.tools import CommandLine
 
 MAX_COMMAND = 1000
@@ -150,6 +151,13 @@ def withheld_reason(home: Path, projects: Sequence[str]) -> str:
     return f"{notice['message']}; {notice['hint']}" if notice else ""
 
 
+def _is_mere_outage(refusal: RefusalJson) -> bool:
+    """Return whether an index has not responded, and the node has no particular advice on that."""
+    from dpip.simple.repository import NoResponse  # noqa: PLC0415 - rarely needed
+
+    return refusal["hint"] == NoResponse.default_hint
+
+
 def _reasons(
     began: float, command: CommandLine | None, *, should_mention_offline: bool
 ) -> Iterator[str]:
@@ -163,6 +171,8 @@ def _reasons(
         has_error_besides_cache_miss = refusal and refusal["error"] not in _NOT_STORED
         if is_offline and not should_mention_offline and not has_error_besides_cache_miss:
             return  # `offline_message` has said all that there is to say.
+        if refusal and not should_mention_offline and _is_mere_outage(refusal):
+            return  # The same holds if the network is gone.
         # The tool itself reports a project that does not exist, so only a hint would add anything.
         if refusal and (refusal["error"] != "project-not-found" or refusal["hint"]):
             hint = refusal["hint"]

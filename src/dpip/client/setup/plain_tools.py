@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from dpip.base.http.connection_settings import from_environment
 from dpip.base.http.own_urls import OwnUrls
 from dpip.base.http.urls import origin_of, without_credentials
+from dpip.base.system import uv_preview
 from dpip.base.units import OFF
 from dpip.projects import uv
 from dpip.tools.files import table
@@ -84,6 +85,18 @@ def bypassing_uv(program: UvProgram) -> ToolVerdict:
         " rules: update it, or use `dpip run`"
     )
     return ToolVerdict(program.name, uses_node=False, reason=reason)
+
+
+def preview_problem(programs: Sequence[UvProgram], settings: UvSettings) -> str | None:
+    """Return the harm that dpip's value in UV_PREVIEW_FEATURES does here; None if it does none."""
+    for program in programs:
+        if program.is_older_than(FIRST_UV_WITH_PROXIES):
+            return f'{program.name} may stop with "{uv_preview.OLD_UV_ERROR}"'
+    for path, document in settings.files.items():
+        # `dpip setup --uv file` writes the last of these values.
+        if document.get("preview-features") not in (None, False, [], [uv_preview.FEATURE]):
+            return f"uv ignores preview-features in {path}"
+    return None
 
 
 def proxy_variable(name: str, key: str) -> str:

@@ -22,6 +22,7 @@ from dpip.base.http.own_urls import SETUP_PREFIX, OwnUrls
 from dpip.base.http.public_hosts import PublicHosts
 from dpip.base.pip.indexes import pip_index, public_index_url
 from dpip.base.pip.variables import user_environment
+from dpip.base.system import uv_preview
 from dpip.base.system.sockets import can_tell_users
 from dpip.client.node.on_demand import is_known_to_others
 from dpip.client.setup import setup, shell_files, team_credentials
@@ -57,6 +58,8 @@ class SetupPlan:
     indexes: Mapping[str, str]
     uv_method: UvConfigMethod
     uv_variables: Mapping[str, str]
+    why_uv_warns: str | None
+    """Why uv will warn that proxy indexes are experimental; None if it will not."""
     tools: set[str]
     """The names of the package tools whose files change."""
     files: dict[Path, ConfigChange]
@@ -98,12 +101,14 @@ def make_plan(
         changes = team_credentials.with_credentials(changes, team, os.environ)
     tools = {each.tool for each in changes if each.path}
 
-    variables = {}
-    if "uv" in tools and uv_method is UvConfigMethod.VARIABLES:
+    variables, uv_lines, why_uv_warns = {}, [], None
+    if "uv" in tools and uv_method is not UvConfigMethod.FILE:
         variables = setup.uv_variables(url, indexes)
+        preview_lines, why_uv_warns = _plan_preview_feature(uv_method)
+        uv_lines = [*shell_files.script_lines(variables), *preview_lines]
     # The variables of an earlier setup name indexes in uv's file, so they last as long as that.
     if tools & {"uv", team_credentials.UV_CREDENTIALS} or not _has_uv_variables(scope):
-        changes = [*changes, *setup.shell_changes(scope, os.environ, config, variables, changes)]
+        changes = [*changes, *setup.shell_changes(scope, os.environ, config, uv_lines, changes)]
     files = {each.path: each for each in changes if each.path}
     for path in files:
         # Here already, so that nothing is left half done.
@@ -118,10 +123,20 @@ def make_plan(
         indexes=indexes,
         uv_method=uv_method,
         uv_variables=variables,
+        why_uv_warns=why_uv_warns,
         tools=tools,
         files=files,
         skipped=[each for each in changes if not each.path],
     )
+
+
+def _plan_preview_feature(uv_method: UvConfigMethod) -> tuple[list[str], str | None]:
+    """Return the lines of dpip.sh about UV_PREVIEW_FEATURES, and any reason for leaving it out."""
+    if uv_method is UvConfigMethod.COMPATIBLE:
+        return [shell_files.COMPATIBLE_NOTE], "`--uv variables` ends this warning"
+    if harm := setup.harm_of_preview_feature(os.environ):
+        return [], f"with {uv_preview.VARIABLE}, which ends this warning, {harm}"
+    return [*uv_preview.SCRIPT_LINES], None
 
 
 def _has_uv_variables(scope: str) -> bool:

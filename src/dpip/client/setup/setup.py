@@ -36,7 +36,7 @@ from urllib.parse import urlsplit
 
 from dpip.base.errors import OutputNotWritable, UsageError
 from dpip.base.files import output, toml
-from dpip.base.files.config_lines import REPLACED, add, add_line, add_more, prepend, restore
+from dpip.base.files.config_lines import REPLACED, add, add_line, add_more, append, prepend, restore
 from dpip.base.files.text import text_of
 from dpip.base.http.own_urls import INDEX_FOR_LOCKS
 from dpip.base.http.public_hosts import PublicHosts
@@ -44,7 +44,7 @@ from dpip.base.http.urls import index_root, location_of, without_credentials
 from dpip.base.pip.config import in_file, in_text, pip_files, pip_settings, read_settings
 from dpip.base.pip.indexes import public_index
 from dpip.base.pip.program import SITE_PACKAGES
-from dpip.base.system import users
+from dpip.base.system import users, uv_preview
 from dpip.base.system.files import user_id
 from dpip.base.system.places import uv_configuration
 from dpip.base.system.programs import find_program
@@ -56,6 +56,7 @@ from dpip.client.setup.plain_tools import (
     FIRST_UV_WITH_INDEXES,
     FIRST_UV_WITH_PROXIES,
     UvProgram,
+    preview_problem,
     proxy_problem,
     proxy_variable,
 )
@@ -67,6 +68,7 @@ from dpip.projects.uv import SETUP_INDEX_PREFIX
 from dpip.settings import PUBLIC_HOSTS
 from dpip.tools.poetry import poetry_folder
 from dpip.tools.uv import PROXY_VARIABLE
+from dpip.tools.uv_settings import settings_of_uv
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -100,6 +102,8 @@ class UvConfigMethod(enum.StrEnum):
     """How uv is configured to use the node."""
 
     VARIABLES = "variables"
+    COMPATIBLE = "compatible"
+    """Variables, but never UV_PREVIEW_FEATURES, at which some older versions stop."""
     FILE = "file"
 
 
@@ -213,7 +217,9 @@ def _means(text: str, settings: Mapping[str, Mapping[str, str]]) -> bool:
 
 
 def current_uv_method(scope: str, environ: Mapping[str, str]) -> UvConfigMethod:
-    """Return `FILE` if the user has agreed to it for this scope before, else `VARIABLES`."""
+    """Return the method that the user has chosen for this scope before, else `VARIABLES`."""
+    if shell_files.COMPATIBLE_NOTE in read(shell_files.script_path(scope, environ)):
+        return UvConfigMethod.COMPATIBLE
     text = read(uv_configuration(scope, environ))
     # The key counts only if dpip has written it, and not the user.
     has_key = "\nproxy-index = " in text and "proxy-index" not in restore(text)
@@ -247,12 +253,12 @@ def shell_changes(
     scope: str,
     environ: Mapping[str, str],
     settings: Settings,
-    variables: Mapping[str, str],
+    uv_lines: Sequence[str],
     tool_changes: Sequence[ConfigChange],
 ) -> Iterator[ConfigChange]:
-    """Yield the changes with which new shells set uv's `variables`, and check the node.
+    """Yield the changes with which new shells set uv's variables, and check the node.
 
-    A shell's startup file, such as ~/.bashrc, runs the script dpip.sh. That exports the variables
+    A shell's startup file, such as ~/.bashrc, runs the script dpip.sh. That has the `uv_lines`,
     and runs the *check script*, which starts the node if necessary (`shell_files.py`).
 
     `tool_changes` are those of the configuration files that send tools to the node.
@@ -271,7 +277,7 @@ def shell_changes(
         variables=node_variables(environ) if scope == "user" else {},
         is_member=bool(settings.team),
         uv_toml=uv_configuration(scope, environ).resolve(),
-        has_uv_key=not variables and uv_configuration(scope, environ) in tool_files,
+        has_uv_key=not uv_lines and uv_configuration(scope, environ) in tool_files,
         files=tool_files,
         scripts=[script, check_path],
         seconds=math.ceil(settings.timeouts.new_shell),
@@ -279,17 +285,36 @@ def shell_changes(
         port=settings.port,
         owner=user_id(),
         reload=shell_files.command_for(script),
+        startup_files=startup_files,
     )
     tools = {change.tool for change in tool_changes if change.path}
     run_check = shell_files.check_lines(check_path, tools, has_uv="uv" in tools)
     lines_by_path = {
         check_path: check.lines(),
-        script: [*shell_files.script_lines(variables), *run_check],
+        script: [*uv_lines, *run_check],
     }
     for path in startup_files:
         lines_by_path[path] = [shell_files.startup_line(path, script)]
     for path, lines in lines_by_path.items():
-        yield _if_regular_file(ConfigChange(SHELLS, path, add_line(read(path), *lines)))
+        text = add_line(read(path), *lines)
+        may_replace_feature = path in startup_files and uv_preview.VARIABLE in text
+        if may_replace_feature and uv_preview.SCRIPT_LINES[0] in uv_lines:
+            # The user's own value is set below dpip's line.
+            text = append(text, lines)
+        yield _if_regular_file(ConfigChange(SHELLS, path, text))
+
+
+def harm_of_preview_feature(environ: Mapping[str, str]) -> str | None:
+    """Return what UV_PREVIEW_FEATURES would break in the current folder; None if nothing."""
+    return preview_problem(_all_uvs(environ), settings_of_uv((), Path.cwd(), environ))
+
+
+def scope_with_preview_feature(environ: Mapping[str, str]) -> str | None:
+    """Return the scope whose setup has new shells set UV_PREVIEW_FEATURES; None if none has."""
+    for scope in ("user", "global"):
+        if uv_preview.ADDED_MARK in read(shell_files.script_path(scope, environ)):
+            return scope
+    return None
 
 
 def _why_uv_cannot_be_set_up(scope: str, environ: Mapping[str, str], method: UvConfigMethod) -> str:
@@ -340,8 +365,7 @@ def uv_values(url: str, scope: str, indexes: Mapping[str, str]) -> dict[str, str
 def uv_variables(url: str, indexes: Mapping[str, str]) -> dict[str, str]:
     """Return the variables that replace `uv_values`, except for `index`, which stays in uv.toml.
 
-    UV_PREVIEW_FEATURES is not among them, although uv prints a warning without it: uv 0.11 stops
-    at a feature that it does not know.
+    UV_PREVIEW_FEATURES is not among them, because it may have a value already (`uv_preview.py`).
     """
     _, proxies = _uv_tables(url, _PROXY_NAME_IN_VARIABLES, chosen_indexes(indexes))
     variables = {PROXY_VARIABLE: " ".join(f"{proxy['name']}={proxy['url']}" for proxy in proxies)}

@@ -15,8 +15,8 @@ the tools' indexes off, because another account can listen on the node's port. W
 *Rules* are what the node enforces, such as blocked packages and private names. So a script that is
 missing or fails lets no tool bypass a rule.
 
-The script also tells a member of a team when they have to sign in again. pip and uv cannot tell
-them: they just go on with the stored rules and packages.
+The script also says what pip and uv cannot: that the node's proxy or certificate file is gone, and
+that a member of a team has to sign in again.
 
 This module only produces and edits the script's text. It opens no file.
 """
@@ -40,6 +40,10 @@ _VALUE = r"""((?:'[^']*'|"'"|[^\s'"])*)\n"""
 """A value as `shlex.quote` writes it, and the end of its line. It may span several lines."""
 _ASSIGNMENT = re.compile(rf"^export (\w+)={_VALUE}", re.MULTILINE)
 _HOME_ASSIGNMENT = re.compile(f"^dpip_home={_VALUE}", re.MULTILINE)
+_FIRST_LINES = """\
+shell_proxies="$HTTPS_PROXY $https_proxy $HTTP_PROXY $http_proxy $ALL_PROXY $all_proxy $PIP_PROXY"
+"""
+"""What has to come before the exports for the node, which replace the shell's own variables."""
 _SCRIPT = r"""
 say() { printf 'dpip: %s\n' "$@" >&2; }
 
@@ -58,12 +62,32 @@ mute_if_second_run() {
     echo "$shell" 2> /dev/null > "$last_shell"
 }
 
-ask_to_sign_in() {
-    # Without a terminal nobody would read the note, and it would only fill logs.
-    test -e "$renewal_refused_mark" && test -t 2 || return
-    mute_if_second_run
-    say "Your access to the team cannot be renewed. To sign in again, run \`dpip join\`." \
+# Succeeds if the calling shell has the proxy at $1. Its startup files may set that after this check.
+shell_has_proxy() {
+    case "$shell_proxies " in
+        *"$1"[/\ ]*) return 0;;
+    esac
+    eval "cat $startup_files" 2> /dev/null |
+        grep -iE '^(export +|set +-[a-z]+ +)?[a-z]*_proxy[= ]' | grep -qF -e "$1"
+}
+
+# Succeeds if the node has an obstacle that the calling shell has not, and sets $obstacle.
+has_obstacle() {
+    test -f "$network_mark" || return
+    { read -r obstacle; read -r proxy; } 2> /dev/null < "$network_mark"
+    test -n "$obstacle" && { test -z "$proxy" || ! shell_has_proxy "$proxy"; }
+}
+
+show_notes() {
+    set --
+    has_obstacle && set -- "$obstacle"
+    # Without a terminal nobody would read this note, and it would only fill logs.
+    test -e "$renewal_refused_mark" && test -t 2 && set -- "$@" \
+        "Your access to the team cannot be renewed. To sign in again, run \`dpip join\`." \
         "Once it has ended, pip and uv get no new blocks and no new private releases."
+    test $# -gt 0 || return
+    mute_if_second_run
+    say "$@"
 }
 
 can_run() { "$python" -P -m dpip --version > /dev/null 2>&1; }
@@ -85,7 +109,7 @@ turn_off() {
 # Exits with 0, unless $record shows that the node has left the port that the tools know.
 accept_node() {
     case $record in
-        '' | *":$port\""*) ask_to_sign_in; exit 0;;
+        '' | *":$port\""*) show_notes; exit 0;;
     esac
     mute_if_second_run
     turn_off "The node does not listen on port $port. Run \`dpip node restart\`, or \`dpip setup\`."
@@ -220,9 +244,10 @@ compares it with /proc/PID/stat, where the start time is field 22, or `${20}` af
 name. The field after the name is the state: Z for a process that has ended, and T for a suspended
 one.
 
-Two files in the home tell the script what it cannot ask dpip:
-`$no_rules_mark` exists while there are no rules, and `$renewal_refused_mark` when the member's
-access to the team could not be renewed.
+Three files in the home tell the script what it cannot ask dpip:
+`$no_rules_mark` exists while there are no rules, `$renewal_refused_mark` when the member's access
+to the team could not be renewed, and `$network_mark` while the node's proxy or certificate file
+fails (`node/health/network_settings.py`).
 """
 
 
@@ -257,6 +282,8 @@ class ShellCheck(NamedTuple):
     """The command with which an open shell runs the check again."""
     has_uv_key: bool = False
     """Whether uv is set up in uv.toml alone, from which the script may remove that."""
+    startup_files: Sequence[Path] = ()
+    """The files of shells that run the check, such as ~/.bashrc."""
 
     def lines(self) -> list[str]:
         """Return the lines of the script."""
@@ -267,6 +294,8 @@ class ShellCheck(NamedTuple):
             "node_record": self.home.node_record,
             "no_rules_mark": self.home.no_rules_mark,
             "renewal_refused_mark": self.home.renewal_refused_mark,
+            "network_mark": self.home.network_mark,
+            "startup_files": shlex.join(map(str, self.startup_files)),
             "config": self.home.config,
             "mirror_config": self.home.mirror_config,
             "team": "yes" if self.is_member else "",
@@ -287,7 +316,7 @@ class ShellCheck(NamedTuple):
             if _is_variable_name(name):
                 values[_EXPORT + name] = text
         head = "".join(f"{name}={shlex.quote(str(value))}\n" for name, value in values.items())
-        return (head + _SCRIPT).removesuffix("\n").split("\n")
+        return (_FIRST_LINES + head + _SCRIPT).removesuffix("\n").split("\n")
 
 
 def is_for_member(lines: Sequence[str], home: Home) -> bool:
@@ -317,10 +346,11 @@ def with_network_variables(lines: Sequence[str], variables: Mapping[str, str]) -
     if network_variables(exported_in(lines)) == variables:
         return list(lines)
     script = "\n".join(lines) + "\n"
-    # Remove the old exports of those variables, and put the new exports first.
-    rest = _ASSIGNMENT.sub(_unless_network_variable, script)
+    # Remove the old exports of those variables, and put the new exports as early as possible.
+    first = _FIRST_LINES if script.startswith(_FIRST_LINES) else ""
+    rest = _ASSIGNMENT.sub(_unless_network_variable, script.removeprefix(first))
     exports = [f"{_EXPORT}{name}={shlex.quote(value)}\n" for name, value in variables.items()]
-    return "".join([*exports, rest]).removesuffix("\n").split("\n")
+    return "".join([first, *exports, rest]).removesuffix("\n").split("\n")
 
 
 def _unless_network_variable(assignment: re.Match[str]) -> str:

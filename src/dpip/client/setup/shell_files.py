@@ -21,6 +21,7 @@ import re
 import shlex
 from typing import TYPE_CHECKING
 
+from dpip.base.system import uv_preview
 from dpip.base.system.places import shell_startup_files, uv_configuration
 from dpip.tools import TOOLS
 from dpip.tools.uv import PROXY_VARIABLE
@@ -36,6 +37,8 @@ CHECK_NAME = "dpip-check.sh"
 """The check script, which is in the same folder as dpip.sh."""
 LAST_SHELL_NAME = "dpip-check.last"
 """The file in which the check records the last shell that got a message, so as not to repeat it."""
+COMPATIBLE_NOTE = "# `dpip setup --uv compatible` has left out uv's preview feature."
+"""The line of dpip.sh by which later runs of `dpip setup` keep that choice."""
 _OFF_MARK = "_DPIP_OFF"
 """Tells a shell that dpip.sh has turned the tools' indexes off, and not the user."""
 
@@ -85,7 +88,14 @@ def _index_switches(tools: Iterable[Tool]) -> dict[str, str]:
 def variables_to_unset(environ: Mapping[str, str]) -> list[str]:
     """Return the variables of dpip.sh that would disturb tools once that script is gone."""
     switches = _index_switches(TOOLS) if environ.get(_OFF_MARK) else {}
-    return [PROXY_VARIABLE, *sorted(name for name in switches if name in environ)]
+    names = [PROXY_VARIABLE, *sorted(name for name in switches if name in environ)]
+    return [*names, uv_preview.VARIABLE] if has_only_added_feature(environ) else names
+
+
+def has_only_added_feature(environ: Mapping[str, str]) -> bool:
+    """Return whether the shell that has started dpip has no preview feature of uv but dpip's."""
+    # dpip has removed that one from its own environment.
+    return uv_preview.ADDED_MARK in environ and uv_preview.VARIABLE not in environ
 
 
 def startup_files(scope: str, environ: Mapping[str, str]) -> list[Path]:

@@ -422,7 +422,8 @@ def _about_tools(done: dict[str, Any], *, has_token: bool) -> list[str]:
         if is_ci_job():
             # The steps of a job are new shells, but read no startup file.
             problems.append(_UV_IN_JOBS)
-    return [line, *problems]
+    notes = [f"note:    {setup.ABOUT_UV_CACHE}"] if done["uv"] and not is_ci_job() else []
+    return [line, *notes, *problems]
 
 
 def _check_new_member(loaded: Settings, key: str) -> None:

@@ -11,13 +11,13 @@ import queue
 import re
 import threading
 from collections import Counter
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from dpip.base.secrets.url_secrets import hide_secrets_in_log
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
-    from pathlib import Path
 
 faults = Counter({"damaged-file": 0, "damaged-state": 0, "wrong-hash": 0})
 """How often this process has logged a warning with each `fault` in its `extra`, for `/metrics`."""
@@ -46,9 +46,7 @@ class NodeLog(logging.Handler):
         # A node can serve without its log, as on a full disk.
         with contextlib.suppress(OSError):
             self._outputs.append(
-                logging.handlers.RotatingFileHandler(
-                    path, maxBytes=_SIZE, backupCount=_KEPT, encoding="utf-8"
-                )
+                _LogFile(path, maxBytes=_SIZE, backupCount=_KEPT, encoding="utf-8")
             )
         if to_stderr:
             self._outputs.append(_StandardError())
@@ -97,6 +95,23 @@ class NodeLog(logging.Handler):
     def _write(self, record: logging.LogRecord) -> None:
         for output in self._outputs:
             output.handle(record)
+
+
+class _LogFile(logging.handlers.RotatingFileHandler):
+    """Opens its path again if somebody has deleted, moved or replaced the file."""
+
+    def emit(self, record: logging.LogRecord) -> None:
+        if self.stream is not None and not self._is_at_path(self.stream.fileno()):
+            with contextlib.suppress(OSError):
+                self.stream.close()
+            self.stream = None  # The base class then opens the file.
+        super().emit(record)
+
+    def _is_at_path(self, descriptor: int) -> bool:
+        try:
+            return os.path.samestat(os.fstat(descriptor), Path(self.baseFilename).stat())
+        except OSError as error:
+            return not isinstance(error, FileNotFoundError)
 
 
 class _StandardError(logging.Handler):
