@@ -80,7 +80,8 @@ def test_problems_of_the_node_are_printed_after_a_failed_command(
     assert "dpip: " not in gone.stderr
     index.stop()
     down = dpip("install", "demo", **project)
-    assert "dpip: The upstream index does not answer." in down.stderr
+    assert "dpip: not available offline: a suitable file of demo" in down.stderr
+    assert "The upstream index does not answer" not in down.stderr
     assert dpip("run", "--", "sh", "-c", "exit 3", **project).stderr == ""
     dpip("node", "stop")
     assert dpip("node", "start", "--offline", **project).returncode == 0

@@ -95,13 +95,21 @@ def test_a_project_that_a_peer_has_who_is_not_trusted(
         assert dpip("node", "start", "--peer", peer.url, **environ).returncode == 0
         assert dpip("download", "demo", DPIP_HOME=str(peer.home), **environ).returncode == 0
         index.stop()
-        missing, line = reasons(environ, "download", "demo")
+        missing, *more = reasons(environ, "download", "demo")
         assert "not available offline: a suitable file of demo" in missing
         assert "run `dpip prefetch --with demo --python 3." in missing
-        assert "The upstream index does not answer." in line
-        while "has demo, but is not trusted; if you trust this peer" not in line:
+        while not more:
             # The peer's events are still on their way.
-            missing, line = reasons(environ, "download", "demo")
+            missing, *more = reasons(environ, "download", "demo")
+        [line] = more
+        assert "has demo, but is not trusted; if you trust this peer" in line
+
+
+def test_an_outage_gets_one_line(environ: dict[str, str], index: FixtureIndex) -> None:
+    index.stop()
+    for argv in (["download"], ["run", "--", str(require("uv")), "pip", "install", "--target=t"]):
+        [line] = reasons(environ, *argv, "demo")
+        assert "not available offline" in line
 
 
 @pytest.mark.full

@@ -23,6 +23,15 @@ def lines(path: Path) -> list[str]:
     return [line.partition(": ")[2] for line in path.read_text().splitlines()]
 
 
+def test_a_deleted_log_returns(tmp_path: Path) -> None:
+    path = tmp_path / "log"
+    with logging_to(path, "info"):
+        log.info("before")
+        path.unlink()
+        log.info("after")
+        assert lines(path) == ["after"]
+
+
 def test_a_cause_is_logged_once_a_minute_and_then_counted(tmp_path: Path) -> None:
     path = tmp_path / "log"
     with logging_to(path, "info"):

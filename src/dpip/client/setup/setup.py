@@ -297,9 +297,9 @@ def shell_changes(
         lines_by_path[path] = [shell_files.startup_line(path, script)]
     for path, lines in lines_by_path.items():
         text = add_line(read(path), *lines)
-        may_replace_feature = path in startup_files and uv_preview.VARIABLE in text
-        if may_replace_feature and uv_preview.SCRIPT_LINES[0] in uv_lines:
-            # The user's own value is set below dpip's line.
+        has_own_features = uv_preview.VARIABLE in environ or uv_preview.VARIABLE in text
+        if path in startup_files and has_own_features and uv_preview.SCRIPT_LINES[0] in uv_lines:
+            # dpip's line is the first, so the user's own assignment may replace its feature.
             text = append(text, lines)
         yield _if_regular_file(ConfigChange(SHELLS, path, text))
 

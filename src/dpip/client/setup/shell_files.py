@@ -3,7 +3,7 @@
 `dpip setup` configures uv with environment variables, because an older uv ignores those, but stops
 at an unknown key in uv.toml. Three kinds of file are involved, each of which runs the next:
 
-    ~/.profile, ~/.bashrc, ...    the *startup files*: each gets one line, which runs dpip.sh
+    ~/.profile, ~/.bashrc, ...    the *startup files*: each gets a line, which runs dpip.sh
     ~/.config/uv/dpip.sh          the *script*: exports UV_PROXY_INDEX and related variables
     ~/.config/uv/dpip-check.sh    the *check*: starts the node if necessary (`shell_check.py`)
 

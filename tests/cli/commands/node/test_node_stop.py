@@ -134,3 +134,13 @@ def test_a_node_gets_the_time_to_stop_that_it_was_started_with(home: Path) -> No
     with node_process(home, "--offline", DPIP_STOP_TIMEOUT="1h") as server:
         assert dpip("node", "stop", **expiring(node_stop=0)).returncode == 0
         assert server.process.wait() == 0
+
+
+def test_a_node_whose_record_was_deleted_is_reached_and_stopped(home: Path) -> None:
+    started = json.loads(dpip("node", "start", "--json").stdout)
+    Home(home).node_record.unlink()
+    assert json.loads(dpip("status", "--json").stdout)["url"] == started["url"]
+    Home(home).node_record.unlink()
+    assert json.loads(dpip("node", "stop", "--json").stdout)["stopped"] == started["pid"]
+    assert not is_locked(home)
+    assert not Home(home).node_record.exists()
