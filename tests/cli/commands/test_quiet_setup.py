@@ -47,7 +47,7 @@ def test_uv_is_quiet_and_dpip_run_removes_the_feature(monkeypatch: pytest.Monkey
 @pytest.mark.full_except("fish")
 @pytest.mark.parametrize("shell", ["sh -u", "bash -u", "zsh -u", "fish"])
 def test_a_shell_adds_the_feature_once_to_the_users_own(user: Path, shell: str) -> None:
-    if shutil.which(shell.split()[0]) is None:
+    if shutil.which(shell.partition(" ")[0]) is None:
         pytest.skip(f"{shell} is not installed")
     assert dpip("setup").returncode == 0
     load = f"{'source' if shell == 'fish' else '.'} {user}/.config/uv/dpip.sh"

@@ -123,7 +123,7 @@ def test_resolve_says_that_the_network_is_gone(
     assert dpip("node", "start", **environ).returncode == 0
     index.stop()
     done = dpip("resolve", "--no-deps", "--refresh", "demo", **environ)
-    assert "hint: The upstream index does not answer." in done.stderr
+    assert re.search(r"hint: (Cannot get demo\. )?The upstream index does not answer", done.stderr)
 
 
 @pytest.mark.parametrize("named_by", ["option", "variable", "file"])

@@ -62,7 +62,7 @@ mute_if_second_run() {
     echo "$shell" 2> /dev/null > "$last_shell"
 }
 
-# Succeeds if the calling shell has the proxy at $1. Its startup files may set that after this check.
+# Succeeds if the calling shell has the proxy at $1, which its startup files may set only later.
 shell_has_proxy() {
     case "$shell_proxies " in
         *"$1"[/\ ]*) return 0;;
