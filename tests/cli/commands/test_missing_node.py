@@ -175,7 +175,7 @@ def test_a_node_on_another_port_does_not_count() -> None:
     assert done.stdout == "1\n"
     assert "does not listen on port" in done.stderr
     undone = in_new_shell(*DPIP, "setup", "--undo")
-    assert "`unset UV_PROXY_INDEX PIP_NO_INDEX UV_OFFLINE`" in undone.stdout
+    assert "`unset UV_PROXY_INDEX PIP_NO_INDEX UV_OFFLINE UV_PREVIEW_FEATURES`" in undone.stdout
 
 
 def test_a_new_terminal_says_when_the_person_has_to_sign_in_again(user: Path) -> None:
