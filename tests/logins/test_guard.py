@@ -11,6 +11,7 @@ from tests.lib.wheels import wheel
 from tests.logins.office import PASSWORD, PRIVATE, PYPI, USER, Office
 from tests.parity.servers import INDEX_PATHS, Servers
 
+from dpip.base.http.credentials import basic
 from dpip.home import Home
 
 pytestmark = [pytest.mark.process, pytest.mark.promise(name="missed-logins")]
@@ -60,6 +61,53 @@ def test_a_403_that_pip_passes_over_is_a_denial(office: Office) -> None:
     office.assert_stopped(office.run("prefetch"), HOW_TO_LOG_IN)
 
 
+def test_a_page_without_files_is_a_denial(office: Office) -> None:
+    empty = Reply(200, f"<html><body><h1>Links for {PRIVATE}</h1></body></html>".encode())
+    office.company.script = lambda seen: empty if PRIVATE in seen.path else Reply(404)
+    require(office, PRIVATE)
+    for command in ("prefetch", "resolve", "resolve"):
+        office.assert_stopped(office.run(command), HOW_TO_LOG_IN)
+
+
+def test_dots_in_the_url_of_an_index(office: Office) -> None:
+    office.company.script = lambda _seen: Reply(404)
+    require(office, PRIVATE, url=f"{office.company.origin}/old/../simple/")
+    office.assert_stopped(office.run("resolve"), HOW_TO_LOG_IN)
+
+
+@pytest.mark.parametrize("command", ["resolve", "prefetch"])
+@pytest.mark.parametrize(
+    "reply",
+    [Reply(200, b"<form>Sign in</form>"), Reply(302, headers={"Location": f"{PYPI}lamp/"})],
+    ids=["form", "redirect-to-pypi"],
+)
+def test_a_page_of_links_that_hides_its_files(office: Office, command, reply) -> None:
+    office.company.answer_all(reply)
+    require(office, PRIVATE, option="--find-links", url=f"{office.company.origin}/wheels/")
+    done = office.run(command)
+    assert done.returncode != 0
+    assert "has shown no file of its own" in done.stdout + done.stderr
+    assert not office.pypi.count("/packages/")
+
+
+@pytest.mark.parametrize("command", ["resolve", "prefetch"])
+def test_a_proof_with_a_token_holds_only_with_that_token(office: Office, command) -> None:
+    token = basic("tok3n", "")
+    office.company.script = lambda seen: (
+        None if seen.headers.get("authorization") == token else Reply(404)
+    )
+    require(office, "lamp", url=office.company.url.replace("://", "://tok3n@"))
+    assert office.run(command).returncode == 0
+    require(office, PRIVATE)
+    office.assert_stopped(office.run(command), HOW_TO_LOG_IN)
+
+
+def test_a_password_that_tools_encode_differently_needs_a_proof(office: Office) -> None:
+    office.hide("404")
+    require(office, PRIVATE, url=office.company.url_with(USER, "p%C3%A4ssword"))
+    office.assert_stopped(office.run("resolve"), HOW_TO_LOG_IN)
+
+
 @pytest.mark.parametrize("credentials", ["user", "netrc-default"])
 def test_credentials_that_are_no_login(office: Office, credentials) -> None:
     office.hide("404")
@@ -76,10 +124,12 @@ def test_credentials_that_are_no_login(office: Office, credentials) -> None:
     [
         Reply(200, b'<a href="help">help</a><form><input name="password"></form>'),
         Reply(200, b'<a href="/users/sign_in">sign_in</a>'),
+        Reply(200, b'Please <a href="login">Login</a>'),
+        Reply(200, b'<h1>Sign in</h1><a href="help">Help</a>'),
         Reply(200, b'{"meta": {"api-version": "1.0"}, "projects": []}', "application/json"),
         Reply(302, headers={"Location": PYPI}),
     ],
-    ids=["form", "link", "empty", "redirect"],
+    ids=["form", "link", "relative-link", "heading", "empty", "redirect"],
 )
 def test_what_is_no_list_of_projects(office: Office, reply) -> None:
     office.company.script = lambda seen: reply if seen.path == "/simple/" else Reply(404)

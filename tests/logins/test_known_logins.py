@@ -225,6 +225,12 @@ def test_a_netrc_that_cannot_be_read_is_named(office: Office, before, encoding) 
     assert office.machine.dpip("resolve", "--no-config", "lamp").stdout.startswith("lamp==1.0")
 
 
+def test_a_netrc_that_does_not_name_the_host_stops_nothing(office: Office) -> None:
+    write(office.machine.home / ".netrc", "machine git.example login a password b\nport 80\n")
+    uv_project(office)
+    assert f"{PRIVATE}==1.0" in office.run("resolve", "pyproject.toml").stdout
+
+
 def test_an_index_that_is_not_asked_stops_nothing(office: Office) -> None:
     settings = poetry_project(office, is_bound=False)
     write(settings / "auth.toml", f"[http-basic.acme]\n{BOTH}")

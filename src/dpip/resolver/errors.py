@@ -25,13 +25,28 @@ class LoginNeeded(UsageError):
         `open_indexes` is the present value of the setting `indexes_without_login`. `failure` is
         the error of the request for the index's list of projects, if there was one.
         """
-        value = shlex.quote(",".join([*open_indexes, index]))
         return cls(
             f"{index} has shown neither {name} nor anything else without a login, so dpip takes"
             f" {name} from no other index" + (f" ({failure})" if failure else ""),
-            hint="add its login to ~/.netrc, to its URL or with `uv auth login`; if it needs none,"
-            f" run `dpip config set indexes_without_login {value}`",
+            hint=_how_to_go_on(index, open_indexes),
         )
+
+    @classmethod
+    def for_links(cls, page: str, open_indexes: Sequence[str]) -> LoginNeeded:
+        """Return the error for a page of --find-links that may hide its files."""
+        return cls(
+            f"--find-links {page} has shown no file of its own without a login, so dpip takes"
+            " nothing in their place",
+            hint=_how_to_go_on(page, open_indexes),
+        )
+
+
+def _how_to_go_on(index: str, open_indexes: Sequence[str]) -> str:
+    value = shlex.quote(",".join([*open_indexes, index]))
+    return (
+        "add its login to ~/.netrc, to its URL or with `uv auth login`; if it needs none,"
+        f" run `dpip config set indexes_without_login {value}`"
+    )
 
 
 class HashMismatch(DpipError):

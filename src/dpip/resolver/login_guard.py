@@ -9,6 +9,9 @@ shows that it works without one. The *proof* is one of these, read without a log
 - the list of projects, up to its first entry. It is requested only when all lookups that run
   meanwhile have ended, or wait for a proof themselves.
 
+Credentials that count as no login, such as a user alone, may be a token all the same. So a proof
+holds only for requests with the same credentials (`_Visit`).
+
 A proof is remembered in a small file for each index. That spares a request for an hour, and decides
 without a network for as long as it exists. An index that then shows no list loses it.
 
@@ -63,6 +66,17 @@ class Denial(NamedTuple):
     """Whether it is an earlier answer, because the index cannot be asked now."""
 
 
+class _Visit(NamedTuple):
+    """An index, and the credentials with which it is asked."""
+
+    index: str
+    authorization: str | None = None
+
+    @classmethod
+    def of(cls, index: str, credentials: Credentials) -> _Visit:
+        return cls(index, credentials.find(index))
+
+
 class _Remembered(NamedTuple):
     evidence: str
     age: float
@@ -94,8 +108,8 @@ class LoginGuard:
         self.upstream = index_root(upstream_url)
         self._known_logins = known_logins or {}
         self._open_indexes = [root for root in map(index_root, open_indexes) if root]
-        self._proven = set(self._open_indexes)
-        self._searched: dict[str, str | None] = {}
+        self._proven: set[_Visit] = set()
+        self._searched: dict[_Visit, str | None] = {}
         """The indexes for which a search has found no proof, with the error if it has failed."""
         self._denied: set[tuple[str, str]] = set()
         self._with_login: set[str] = set()
@@ -112,8 +126,9 @@ class LoginGuard:
         if index is None or self.is_public(index) or credentials.is_never_sent(index):
             return None
         known = self._known_logins.get(index)
-        if known is None and index not in self._open_indexes and credentials.unread_file:
-            known = KnownLogin(credentials.unread_file, "mend that file")
+        may_need_login = known is None and index not in self._open_indexes
+        if may_need_login and (unread := credentials.unread_file_for(index)):
+            known = KnownLogin(unread, "mend that file")
         # No other login helps an index that has a variable in its path.
         if known is None or (credentials.login_for(url) and "${" not in index):
             return None
@@ -121,16 +136,18 @@ class LoginGuard:
 
     def needs_proof(self, index: str, transport: Transport) -> bool:
         """Return whether a denial of an index cannot be believed so far."""
-        is_exempt = index in self._proven or self.is_public(index)
-        return not (is_exempt or transport.credentials.is_never_sent(index))
+        credentials = transport.credentials
+        if index in self._open_indexes or self.is_public(index) or credentials.is_never_sent(index):
+            return False
+        return _Visit.of(index, credentials) not in self._proven
 
     def take_late_proofs(self) -> set[str]:
         """Return, each only once, the indexes that a page has proved after a search had failed."""
         with self._searching, self._changed:
             late = self._proven.intersection(self._searched)
-            for index in late:
-                del self._searched[index]
-        return late
+            for visit in late:
+                del self._searched[visit]
+        return {visit.index for visit in late}
 
     @contextmanager
     def looking_up(self) -> Iterator[None]:
@@ -144,11 +161,14 @@ class LoginGuard:
                 self._running -= 1
                 self._changed.notify_all()
 
-    def note_page(self, index: str, name: str, *, is_stored: bool) -> None:
+    def note_page(
+        self, index: str, name: str, credentials: Credentials, *, is_stored: bool
+    ) -> None:
         """Take a page with files as proof. It must have come without a login or a redirect."""
-        self._prove(index)
+        visit = _Visit.of(index, credentials)
+        self._prove(visit)
         if not is_stored:
-            self._remember(index, name)
+            self._remember(visit, name)
 
     def note_denial(self, denial: Denial) -> None:
         """Take note of a denial, which ends an earlier proof by the page of that project."""
@@ -158,29 +178,38 @@ class LoginGuard:
         """Take note of a denial that has come with a login, which may be unset when offline."""
         if index not in self._with_login:
             self._with_login.add(index)
-            if self._recall(index) is None:
-                self._remember(index, _BY_LOGIN)
+            if self._recall(_Visit(index)) is None:
+                self._remember(_Visit(index), _BY_LOGIN)
 
     def require_proof(self, denial: Denial, transport: Transport) -> None:
         """Raise LoginNeeded unless a denial is believed. May wait for other lookups."""
         index = denial.root
         if not self.needs_proof(index, transport):
             return
+        visit = _Visit.of(index, transport.credentials)
         with self._changed:
             self._waiting += 1
             self._changed.notify_all()
-            self._changed.wait_for(lambda: index in self._proven or self._waiting >= self._running)
+            self._changed.wait_for(lambda: visit in self._proven or self._waiting >= self._running)
             self._waiting -= 1
         with self._searching:
-            if index not in self._proven and index not in self._searched:
-                self._search(denial, transport)
-            if index not in self._proven:
-                failure = self._searched[index]
+            if visit not in self._proven and visit not in self._searched:
+                self._search(visit, denial, transport)
+            if visit not in self._proven:
+                failure = self._searched[visit]
                 raise LoginNeeded.for_denial(index, denial.name, self._open_indexes, failure)
 
-    def _search(self, denial: Denial, transport: Transport) -> None:
+    def require_links(self, page: str, transport: Transport) -> None:
+        """Raise LoginNeeded for a page of --find-links that has shown no file of its own."""
+        root = index_root(page)
+        if root and self.needs_proof(root, transport):
+            raise LoginNeeded.for_links(root, self._open_indexes)
+
+    def _search(self, visit: _Visit, denial: Denial, transport: Transport) -> None:
         """Look for a proof in the memory, and then in the list of projects."""
-        index, remembered = denial.root, self._recall(denial.root)
+        index = visit.index
+        # What an index shows to everybody, it shows with any credentials.
+        remembered = self._recall(visit) or self._recall(_Visit(index))
         if remembered is not None and (index, remembered.evidence) in self._denied:
             remembered = None
         is_of_proof = remembered is not None and remembered.evidence != _BY_LOGIN
@@ -196,25 +225,26 @@ class LoginGuard:
                 # An outage says nothing about logins, so an older proof still holds.
                 has_proof, failure = is_of_proof, error.message
             else:
-                self._remember(index, _BY_LIST if has_proof else None)
+                self._remember(visit, _BY_LIST if has_proof else None)
         if has_proof:
-            self._prove(index)
+            self._prove(visit)
         else:
-            self._searched[index] = failure
+            self._searched[visit] = failure
 
-    def _prove(self, index: str) -> None:
+    def _prove(self, visit: _Visit) -> None:
         with self._changed:
-            self._proven.add(index)
+            self._proven.add(visit)
             self._changed.notify_all()
 
     # The memory. It is a cache, so a folder that cannot be written is no error.
 
-    def _paths(self, index: str) -> list[Path]:
-        # The URL may have a token in its path.
-        return [folder / sha256(index.encode()).hexdigest() for folder in self._folders]
+    def _paths(self, visit: _Visit) -> list[Path]:
+        # The URL may have a token in its path too.
+        name = sha256(f"{visit.index}{visit.authorization or ''}".encode()).hexdigest()
+        return [folder / name for folder in self._folders]
 
-    def _remember(self, index: str, evidence: str | None) -> None:
-        for path in self._paths(index):
+    def _remember(self, visit: _Visit, evidence: str | None) -> None:
+        for path in self._paths(visit):
             with suppress(OSError):
                 if evidence is None:
                     path.unlink()
@@ -222,8 +252,8 @@ class LoginGuard:
                     path.parent.mkdir(mode=0o700, exist_ok=True)
                     path.write_text(evidence, "utf-8")
 
-    def _recall(self, index: str) -> _Remembered | None:
-        for path in self._paths(index):
+    def _recall(self, visit: _Visit) -> _Remembered | None:
+        for path in self._paths(visit):
             with suppress(OSError, ValueError):
                 if evidence := path.read_text("utf-8"):
                     return _Remembered(evidence, time.time() - path.stat().st_mtime)

@@ -13,8 +13,7 @@ from __future__ import annotations
 
 import enum
 import re
-from contextlib import suppress
-from urllib.parse import unquote, urljoin
+from urllib.parse import unquote, urljoin, urlsplit
 
 import msgspec
 
@@ -45,6 +44,7 @@ _JSON_LIST = re.compile(rb"""\s*\{.*?"projects"\s*:\s*\[\s*\{[^{}]*"name"\s*:\s*
 _LINK = re.compile(
     r"""<a\s[^<>]*?href\s*=\s*["']?([^\s"'<>]+)[^<>]*>\s*([\w.-]+)/?\s*</a>""", re.IGNORECASE
 )
+_SIGN_IN = re.compile(r"(?<![\w.-])(?:sign|log)[ _-]?in(?![\w-])", re.IGNORECASE)
 _FORM = re.compile(rb"<(?:form|input|button)\b", re.IGNORECASE)
 
 
@@ -141,13 +141,23 @@ def begins_project_list(start: bytes, url: str) -> bool:
         return True
     if _FORM.search(start):
         return False
-    for target, text in _LINK.findall(start.decode(errors="replace")):
-        with suppress(ValueError):
-            page = unquote(urljoin(url, target)).removesuffix("index.html").removesuffix("/")
-            parent, _, name = page.rpartition("/")
-            if parent == unquote(url).removesuffix("/") and normalize(name) == normalize(text):
-                return True
+    text = start.decode(errors="replace")
+    for link in _LINK.finditer(text):
+        if _is_link_to_project(link[1], link[2], url):
+            return not _SIGN_IN.search(text, 0, link.end())
     return False
+
+
+def _is_link_to_project(target: str, text: str, index_url: str) -> bool:
+    try:
+        page, index = urlsplit(urljoin(index_url, target)), urlsplit(index_url)
+    except ValueError:
+        return False
+    path = unquote(page.path).removesuffix("index.html").removesuffix("/")
+    parent, _, name = path.rpartition("/")
+    # Behind a proxy, an index may be wrong about its own scheme and port.
+    is_below = page.hostname == index.hostname and parent == unquote(index.path).removesuffix("/")
+    return is_below and normalize(name) == normalize(text)
 
 
 def names_archive(body: bytes) -> bool:

@@ -99,7 +99,7 @@ class Credentials:
     ) -> None:
         self._by_host: dict[tuple[str, str], UserAndPassword] = {}
         self._use_keyring = use_keyring
-        self._unread_file: str | None = None
+        self._unread: dict[Path, str] = {}
         self._asked: set[str] = set()
         self._asking = threading.Lock()
         self._indexes: dict[str, UserAndPassword | None] = {}
@@ -133,11 +133,15 @@ class Credentials:
                 return None
         return basic(*found)
 
-    @property
-    def unread_file(self) -> str | None:
-        """Which file with logins cannot be read, as a sentence; None if all can."""
+    def is_ascii(self, url: str) -> bool:
+        """Return whether all tools send the credentials of a URL alike. pip uses Latin-1."""
+        return "".join(self._find(url) or ()).isascii()
+
+    def unread_file_for(self, url: str) -> str | None:
+        """Return a sentence on a file that cannot be read, and may have the login for a URL."""
         _ = self._netrc, self._logins_of_uv
-        return self._unread_file
+        host = urlsplit(url).hostname or ""
+        return next((why for path, why in self._unread.items() if _may_name(path, host)), None)
 
     def is_never_sent(self, url: str) -> bool:
         """Return whether the index of a URL has uv's `authenticate = "never"`."""
@@ -232,7 +236,7 @@ class Credentials:
         try:
             return _read_logins_of_uv(path) if os.access(path, os.F_OK) else []
         except (OSError, ValueError, LookupError, TypeError, AttributeError):
-            self._unread_file = f"{path} cannot be read"
+            self._unread[path] = f"{path} cannot be read"
             return []
 
     def _of_index(self, url: str) -> UserAndPassword | None:
@@ -261,11 +265,12 @@ class Credentials:
             return netrc.netrc(path)
         except netrc.NetrcParseError as error:
             # Its message may quote a password.
-            self._unread_file = f"{path} has an error in line {error.lineno} or just before it"
+            why = f"cannot be read at line {error.lineno} or just before; a comment may cause that"
         except UnicodeDecodeError:
-            self._unread_file = f"{path} is not in UTF-8"
+            why = "is not in UTF-8"
         except OSError as error:
-            self._unread_file = f"{path} cannot be read: {error.strerror}"
+            why = f"cannot be read: {error.strerror}"
+        self._unread[Path(path)] = f"{path} {why}"
         return None
 
 
@@ -352,6 +357,14 @@ class FixedCredentials:
 def basic(user: str, password: str) -> str:
     """Return the Authorization value of RFC 7617."""
     return "Basic " + b64encode(f"{user}:{password}".encode()).decode()
+
+
+def _may_name(path: Path, host: str) -> bool:
+    """Return False only if a file, which may be in UTF-16, does not have the name of a host."""
+    try:
+        return host.encode() in path.read_bytes().replace(b"\0", b"").lower()
+    except OSError:
+        return True
 
 
 def _read_logins_of_uv(path: Path) -> list[tuple[str, UserAndPassword]]:

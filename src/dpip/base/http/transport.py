@@ -154,9 +154,13 @@ class Transport:
         return not (url.startswith("https:") and self._settings.is_trusted(url))
 
     def has_sent_login(self, response: Response) -> bool:
-        """Return whether the request for a response had a login, as in `Credentials.login_for`."""
+        """Return whether the request for a response had a login, as in `Credentials.login_for`.
+
+        One beyond ASCII does not count, because the index may expect another encoding of it.
+        """
         sent = response.authorization
-        return sent is not None and sent == self.credentials.login_for(response.url)
+        is_login = sent is not None and sent == self.credentials.login_for(response.url)
+        return is_login and self.credentials.is_ascii(response.url)
 
     def send(self, request: Request) -> Response:
         """Return the response after redirects, whatever its status. The body is not read yet.

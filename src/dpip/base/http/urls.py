@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import posixpath
 import re
 import sys
 from functools import lru_cache
 from ipaddress import ip_address
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import quote, unquote, urljoin, urlsplit
 
@@ -149,8 +150,10 @@ def is_in_index(url: str, index: str) -> bool:
     except ValueError:
         return False
     is_upgrade = (home.scheme, place.scheme) == ("http", "https") and place.host == home.host
-    path, root = (unquote(urlsplit(text).path).rstrip("/") + "/" for text in (url, index))
-    return (place == home or is_upgrade) and path.startswith(root) and "/../" not in path
+    path, root = (
+        posixpath.normpath("/" + unquote(urlsplit(x).path).lstrip("/")) for x in (url, index)
+    )
+    return (place == home or is_upgrade) and PurePosixPath(path).is_relative_to(root)
 
 
 def is_http_url(text: str) -> bool:

@@ -89,6 +89,8 @@ def _read_stream(stream: Path, location: str) -> bytes:
     if location != str(stream):
         raise ValueError("it is no regular file")
     if stream == STANDARD_INPUT:
+        if sys.stdin is None:
+            raise ValueError("it is closed")
         return sys.stdin.buffer.read(MAX_SIZE + 1)
     with stream.open("rb") as pipe:
         return pipe.read(MAX_SIZE + 1)

@@ -80,7 +80,7 @@ def doubts_about(
     """
     guard = login_guard(node.settings, node_url=node.url)
     for root, name in open_pages.items():
-        guard.note_page(root, name, is_stored=False)
+        guard.note_page(root, name, Credentials([logins.get(root, root)]), is_stored=False)
     doubts = dict.fromkeys(denied, "")
     connection = connection_settings()
     relay = OwnRelay(node, connection, denied, offline=True)

@@ -52,10 +52,10 @@ class IndexDenials:
         """Return whether a denial of an index cannot be believed so far."""
         return self.guard.needs_proof(_root(index), self._transport)
 
-    def has_login(self, index: str) -> bool:
-        """Return whether a request to an index that may have logins would be sent with one."""
+    def has_credentials(self, index: str) -> bool:
+        """Return whether a request to an index that may have logins would be sent with any."""
         has_logins = not self.guard.is_public(_root(index))
-        return has_logins and self._transport.credentials.login_for(index) is not None
+        return has_logins and self._transport.credentials.find(index) is not None
 
     def lacks_login(self, index: str) -> bool:
         """Return whether an index must not be asked, because its login would not be sent."""
@@ -101,7 +101,7 @@ class IndexDenials:
             upstream = self.guard.upstream
             if upstream and source == BY_REDIRECT:
                 self.add(index, name, is_stored=is_stored, denied_by=upstream)
-            elif upstream:
+            elif upstream and self.needs_proof(upstream) and has_files():
                 self.note_open_page(upstream, name, has_files, is_stored=is_stored)
         elif self.needs_proof(index) and self._is_open_page(index, name, response):
             self.note_open_page(index, name, has_files, is_stored=is_stored)
@@ -109,9 +109,17 @@ class IndexDenials:
     def note_open_page(
         self, index: str, name: str, has_files: Callable[[], bool], *, is_stored: bool
     ) -> None:
-        """Take note of a page that an index has sent itself, to a request without a login."""
-        if self.needs_proof(index) and has_files():
-            self.guard.note_page(_root(index), name, is_stored=is_stored)
+        """Take note of a page that an index has sent itself, to a request without a login.
+
+        With files it is a proof, and without any it is a denial.
+        """
+        if not self.needs_proof(index):
+            return
+        if has_files():
+            credentials = self._transport.credentials
+            self.guard.note_page(_root(index), name, credentials, is_stored=is_stored)
+        else:
+            self.add(index, name, is_stored=is_stored)
 
     def _missing_login(self, index: str) -> LoginNeeded | None:
         credentials = self._transport.credentials

@@ -13,9 +13,11 @@ from dpip.base.errors import UsageError
 from dpip.base.http.errors import HttpFailure, NotOffline
 from dpip.base.http.transport import Request
 from dpip.base.http.urls import filename_in, local_path, without_credentials
+from dpip.base.pip.indexes import is_at_public_index
 from dpip.resolver.fetch import page_parser
 from dpip.resolver.fetch.downloads import archive_at
 from dpip.resolver.fetch.page_parser import FileRow
+from dpip.simple.answers import names_archive
 from dpip.simple.filenames import release_of
 
 if TYPE_CHECKING:
@@ -101,6 +103,10 @@ class FindLinks:
             if response.status != 200:
                 raise HttpFailure(response.url, response.status)
             body = response.read(page_parser.MAX_PAGE)
+        # A form to sign in has no files, and those of PyPI may be a stranger's.
+        may_hide_files = not names_archive(body) or is_at_public_index(response.url)
+        if guard and may_hide_files and not self._transport.credentials.login_for(url):
+            guard.require_links(url, self._transport)
         return self._from_html(body, without_credentials(response.url))
 
     def _from_html(self, body: bytes, url: str) -> list[FileRow]:

@@ -338,7 +338,7 @@ class ProjectPages:
         if not config.offline and (config.refresh or not is_fresh(cached.fresh_until, self._now)):
             return _NEVER_ASKED
         if cached.digest.startswith(_DENIED):
-            if not config.offline and self._denials.has_login(index):
+            if not config.offline and self._denials.has_credentials(index):
                 return _NEVER_ASKED
             self._denials.add(index, name, is_stored=config.offline)
         elif not cached.digest.endswith(_WITH_CREDENTIALS) and _is_from(cached, index, name):
