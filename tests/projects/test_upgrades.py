@@ -24,13 +24,13 @@ def advice(text: str, lock: str = "uv.lock") -> str:
     ("text", "command"),
     [
         ("dependencies = ['lamp>=1.0']", "uv add 'lamp!=1.0'"),
-        ("dependencies = ['lamp[red]<2,>=1']", "uv add 'lamp[red]!=1.0'"),
-        ("dependencies = ['lamp==1.*']", "uv add 'lamp!=1.0'"),
-        ("dependencies = ['Lamp (>=1.0,<2.0)']", "poetry add 'lamp!=1.0'"),
+        ("dependencies = ['lamp[red]<2,>=1']", "uv add 'lamp[red]<2,!=1.0'"),
+        ("dependencies = ['lamp==1.0']", "uv add 'lamp!=1.0'"),
+        ("dependencies = ['Lamp (>=1.0,<2.0)']", "poetry add 'lamp<2.0,!=1.0'"),
         ("dependencies = ['lamp>=0.9,<=1.0,!=1.1']", "uv sync --upgrade-package lamp"),
-        ("optional-dependencies.web = ['lamp~=1.0.0']", "uv add --optional web 'lamp!=1.0'"),
+        ("optional-dependencies.web = ['lamp>=1.0.0']", "uv add --optional web 'lamp!=1.0'"),
         ("[dependency-groups]\ndev = ['lamp>=1.0']", "uv add --group dev 'lamp!=1.0'"),
-        ("[tool.poetry.group.qa.dependencies]\nlamp = '^1.0'", "poetry add --group qa 'lamp!=1.0'"),
+        ("[tool.poetry.group.qa.dependencies]\nlamp = '1.0'", "poetry add --group qa 'lamp!=1.0'"),
         ("[tool.pdm.dev-dependencies]\nqa = ['lamp>=1']", "pdm add --dev --group qa 'lamp!=1.0'"),
     ],
 )
@@ -49,6 +49,8 @@ def test_the_advice_names_the_member_that_has_the_bound() -> None:
 @pytest.mark.parametrize(
     "text",
     [
+        "dependencies = ['lamp==1.*']",
+        "dependencies = ['lamp~=1.0.0']",
         """dependencies = ["lamp>=1.0; os_name == 'nt'"]""",
         "dependencies = ['lamp>=1.0']\n[dependency-groups]\ndev = ['lamp>=1.0']",
     ],

@@ -110,8 +110,8 @@ def node_record(
 ) -> Iterator[Callable[[], None]]:
     """Write `node.json`, and delete it at the end.
 
-    Yields a function that writes the file again if it is missing. Without the file, commands would
-    take the node for one that is starting, and could not even stop it.
+    Yields a function that writes the file again if it is missing or damaged. Without the file,
+    commands would take the node for one that is starting, and could not even stop it.
     """
     path = Home(home).node_record
     variables = json.loads(os.environ.get(STARTED_WITH, "null"))
@@ -136,7 +136,7 @@ def node_record(
             replace(temporary, path)
 
     def restore() -> None:
-        if not path.exists():
+        if not _is_record(path):
             write()
 
     write()
@@ -148,6 +148,13 @@ def node_record(
             # If the home was deleted and made anew, the file is another node's.
             if path.read_text() == text:
                 remove(path)
+
+
+def _is_record(path: Path) -> bool:
+    try:
+        return isinstance(json.loads(path.read_bytes())["url"], str)
+    except (OSError, ValueError, LookupError, TypeError):
+        return False
 
 
 def read_record(home: Path) -> RunningNode | None:

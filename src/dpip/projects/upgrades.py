@@ -67,7 +67,8 @@ def _add_command(tool: str, declared: Sequence[Declared], version: str) -> str |
     """
     dependency, *others = declared
     able_tools = _EXTRA_OPTIONS if dependency.extra else _GROUP_OPTIONS
-    if others or not dependency.is_plain or tool not in able_tools:
+    has_implied_bound = re.search(r"[~^*]", dependency.specifier)
+    if others or has_implied_bound or not dependency.is_plain or tool not in able_tools:
         return None
     words = [tool, "add"]
     if dependency.member:
@@ -76,4 +77,10 @@ def _add_command(tool: str, declared: Sequence[Declared], version: str) -> str |
         words += [*_GROUP_OPTIONS[tool], dependency.group]
     if dependency.extra:
         words += [*_EXTRA_OPTIONS[tool], dependency.extra]
-    return shlex.join([*words, f"{dependency.name}{dependency.extras}!={version}"])
+    specifier = ",".join([*_upper_bounds(dependency.specifier), f"!={version}"])
+    return shlex.join([*words, f"{dependency.name}{dependency.extras}{specifier}"])
+
+
+def _upper_bounds(specifier: str) -> list[str]:
+    """Return the clauses with `<`, `<=` or `!=`, without which `add` might take a major release."""
+    return ["".join(clause.split()) for clause in re.findall(r"(?:<|!=)[^,)]+", specifier)]

@@ -44,8 +44,8 @@ class LoginNeeded(UsageError):
 def _how_to_go_on(index: str, open_indexes: Sequence[str]) -> str:
     value = shlex.quote(",".join([*open_indexes, index]))
     return (
-        "add its login to ~/.netrc, to its URL or with `uv auth login`; if it needs none,"
-        f" run `dpip config set indexes_without_login {value}`"
+        "add its login to ~/.netrc, to its URL, with `uv auth login` or in the variables of uv or"
+        f" poetry; if it needs none, run `dpip config set indexes_without_login {value}`"
     )
 
 

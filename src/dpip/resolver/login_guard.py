@@ -69,7 +69,7 @@ class Denial(NamedTuple):
 class _Visit(NamedTuple):
     """An index, and the credentials with which it is asked."""
 
-    index: str
+    root: str
     authorization: str | None = None
 
     @classmethod
@@ -147,7 +147,7 @@ class LoginGuard:
             late = self._proven.intersection(self._searched)
             for visit in late:
                 del self._searched[visit]
-        return {visit.index for visit in late}
+        return {visit.root for visit in late}
 
     @contextmanager
     def looking_up(self) -> Iterator[None]:
@@ -207,7 +207,7 @@ class LoginGuard:
 
     def _search(self, visit: _Visit, denial: Denial, transport: Transport) -> None:
         """Look for a proof in the memory, and then in the list of projects."""
-        index = visit.index
+        index = visit.root
         # What an index shows to everybody, it shows with any credentials.
         remembered = self._recall(visit) or self._recall(_Visit(index))
         if remembered is not None and (index, remembered.evidence) in self._denied:
@@ -240,7 +240,7 @@ class LoginGuard:
 
     def _paths(self, visit: _Visit) -> list[Path]:
         # The URL may have a token in its path too.
-        name = sha256(f"{visit.index}{visit.authorization or ''}".encode()).hexdigest()
+        name = sha256(f"{visit.root}{visit.authorization or ''}".encode()).hexdigest()
         return [folder / name for folder in self._folders]
 
     def _remember(self, visit: _Visit, evidence: str | None) -> None:

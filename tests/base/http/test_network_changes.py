@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import socket
 import threading
 import time
@@ -11,6 +12,7 @@ from collections.abc import Awaitable, Callable
 import aiohttp
 import pytest
 from tests.lib.fixture_index import FixtureIndex
+from tests.lib.scripted_index import Reply, ScriptedIndex
 from tests.lib.timeouts import patient
 from tests.lib.waiting import until_async
 
@@ -36,9 +38,11 @@ class Laptop:
         self.lookups += 1
         return [(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP, "", (self.address, 0))]
 
-    def run(self, story: Callable[[Ask], Awaitable[None]], **timeouts: float) -> None:
+    def run(
+        self, story: Callable[[Ask], Awaitable[None]], *, may_repeat: bool = True, **timeouts: float
+    ) -> None:
         async def main() -> None:
-            pool = AsyncPool(patient(**timeouts))
+            pool = AsyncPool(patient(**timeouts), may_repeat=may_repeat)
             transport = AsyncTransport(
                 self.url, ConnectionSettings(), timeout=3600, pool=pool, pauses=self.pauses
             )
@@ -89,6 +93,23 @@ def test_no_request_fails_because_of_an_old_address(laptop: Laptop, index: Fixtu
     assert len(index.requests) == 1
 
 
+def test_a_pool_for_a_team_sends_nothing_to_a_new_address_by_itself(
+    laptop: Laptop, index: FixtureIndex
+) -> None:
+    async def story(ask: Ask) -> None:
+        with FixtureIndex(host="127.0.0.2", port=laptop.port) as old:
+            laptop.address = old.host
+            await ask()
+            old.switches.hangs_up = True
+        laptop.address = "127.0.0.1"
+        with pytest.raises(aiohttp.ClientError):
+            await ask()
+        assert not index.requests
+        assert await ask() == 200
+
+    laptop.run(story, may_repeat=False)
+
+
 def test_an_address_that_drops_packets_is_left(laptop: Laptop) -> None:
     """A full queue of connections looks like that."""
 
@@ -126,6 +147,27 @@ def test_a_slow_host_answers_the_first_request(laptop: Laptop, index: FixtureInd
         second.set()
     # A host that has accepted a new connection is only slow, and gets no third request.
     assert len(index.requests) == 2
+
+
+def test_a_slow_host_may_turn_the_second_request_away(laptop: Laptop) -> None:
+    is_turned_away, numbers = threading.Event(), itertools.count(1)
+
+    def script(_seen: object) -> Reply | None:
+        if (number := next(numbers)) == 2:
+            is_turned_away.wait(60)
+        elif number > 2:
+            # Late enough for the refusal to arrive first.
+            threading.Timer(0.5, is_turned_away.set).start()
+            return Reply(429)
+        return None
+
+    async def story(ask: Ask) -> None:
+        assert [await ask(), await ask()] == [200, 200]
+
+    with ScriptedIndex(host="127.0.0.2", port=laptop.port) as slow:
+        laptop.address, slow.script = slow.host, script
+        laptop.run(story, silent_connection=0.5)
+    assert is_turned_away.is_set()
 
 
 def test_a_wake_drops_all_that_was_kept(

@@ -125,7 +125,10 @@ def test_pip_passes_over_a_bucket_but_not_over_missing_credentials(
 
     with Bucket() as bucket:
         indexes.write({"requirements.txt": f"-i MAIN\n--extra-index-url {bucket.url}\ndesk"})
-        done = dpip("snapshot", "create", "--python", PYTHON)
+        argv = ("snapshot", "create", "--python", PYTHON)
+        # A bucket shows no list of projects, so only the user knows that it needs no login.
+        assert dpip(*argv).returncode != 0
+        done = dpip(*argv, DPIP_INDEXES_WITHOUT_LOGIN=bucket.url)
     assert (done.returncode == 0) == (status == 403), done.stderr
 
 

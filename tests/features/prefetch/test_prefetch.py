@@ -166,6 +166,7 @@ def test_uv_gets_an_answer_from_each_index_that_it_asks(
     with node(home, "--index-url", index.url):
         with FixtureIndex() as in_file, FixtureIndex() as in_variable:
             in_file.add("own", wheel("own", "1.0", requires=["needed"]))
+            in_variable.add("unneeded", wheel("unneeded", "1.0"))
             text = f"--extra-index-url {in_file.url}\nown\n"
             monkeypatch.chdir(requirements(tmp_path / "project", text))
             monkeypatch.setenv("UV_INDEX", in_variable.url)

@@ -125,6 +125,8 @@ def use_poetry(machine: Machine, index: FixtureIndex, *archives: Archive) -> Non
         ("pipenv", f"pipenv --python ~/bin/python{OLD}", {"WORKON_HOME": "~/elsewhere"}),
         ("uv", f"uv venv -p {OLD} ~/elsewhere", {"UV_PROJECT_ENVIRONMENT": "~/elsewhere"}),
         ("uv", f"uv venv -p {OLD}; ln -sf gone .venv/bin/python", {}),
+        ("uv", f"uv venv -p {OLD}; rm -r .venv/bin", {}),
+        ("uv", f"echo ' {OLD}' > .python-version", {}),
         ("uv", "rm ~/bin/python ~/bin/python3", {}),
     ],
 )
@@ -160,6 +162,16 @@ def test_after_poetry_env_use_its_wheels_are_stored(machine: Machine, index: Fix
     assert f"missing for Python {OLD}" in machine.dpip("prefetch", "--check", code=1).stdout
     assert machine.json("prefetch")["files"] == [old.filename]
     assert machine.json("snapshot", "create")["files"] == [old.filename]
+
+
+def test_the_environment_of_a_project_in_a_folder_named_bin(
+    machine: Machine, index: FixtureIndex
+) -> None:
+    index.add("lamp", wheel("lamp", "1.0"))
+    (machine.project / "bin").mkdir()
+    machine.write({"bin/requirements.txt": "lamp"})
+    machine.run(f"python{OLD} -m venv --without-pip bin/.venv")
+    assert f"stored for Python {OLD}" in machine.dpip("prefetch", "bin").stdout
 
 
 def test_a_guess_fails_neither_a_prefetch_nor_a_snapshot(

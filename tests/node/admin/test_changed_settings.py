@@ -40,7 +40,7 @@ def test_a_background_node_is_restarted_as_it_was_started(home: Path, capsys: Ca
         first = queries.running(home)
 
         assert main(["config", "set", "offline", "on"]) == 0
-        assert f"Restarted the node at {first.url} to apply offline" in capsys.readouterr().err
+        assert f"Restarted the node at {first.url} to apply the change" in capsys.readouterr().err
         assert queries.health(first.url)["offline"]
         index.requests.clear()
         with suppress(OSError):

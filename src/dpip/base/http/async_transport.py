@@ -19,6 +19,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from contextvars import ContextVar
+from itertools import zip_longest
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 from weakref import WeakValueDictionary
@@ -81,10 +82,15 @@ MAX_HEADER = 2**16
 
 
 class AsyncPool:
-    """Open connections, which several transports may share. Close it with `aclose`."""
+    """Open connections, which several transports may share. Close it with `aclose`.
 
-    def __init__(self, timeouts: Timeouts | None = None) -> None:
+    Unless it `may_repeat`, a request that fails or stays silent is not sent to a new address. That
+    is for a caller that must first find out who is there.
+    """
+
+    def __init__(self, timeouts: Timeouts | None = None, *, may_repeat: bool = True) -> None:
         self.timeouts = timeouts or Timeouts.from_environment()
+        self.may_repeat = may_repeat
         self.hosts = HostLookup()
         self._session: aiohttp.ClientSession | None = None
         self._is_closed = False
@@ -113,8 +119,14 @@ class AsyncPool:
             # A request that is repeated would open a session that nobody closes.
             raise Unreachable("dpip is stopping", permanent=True)
         if self._session is None:
+            connector = Connector(
+                self.hosts,
+                limit=3 * CONNECTIONS,
+                limit_per_host=CONNECTIONS,
+                may_repeat=self.may_repeat,
+            )
             self._session = aiohttp.ClientSession(
-                connector=Connector(self.hosts, limit=3 * CONNECTIONS, limit_per_host=CONNECTIONS),
+                connector=connector,
                 headers={"User-Agent": USER_AGENT},
                 # Clients with different credentials share a pool, and must not share cookies.
                 cookie_jar=aiohttp.DummyCookieJar(),
@@ -283,12 +295,13 @@ class AsyncTransport:
         needs_guard = not proxy and host != self._index.hostname
         target = _as_written(url)
         next_host = (URL(proxy) if proxy else target).raw_host or ""
+        is_repeatable = method == "GET" and self.pool.may_repeat
         with debug_log.TimedRequest(method, url, route) as logged:
             response = await send_despite_silence(
                 lambda: self.pool.session.request(method, target, headers=sent, **options),
                 SendAttempt(next_host, guard if needs_guard else None),
                 self.pool.timeouts.silent_connection,
-                may_repeat=lambda: method == "GET" and not pause.remaining(),
+                may_repeat=lambda: is_repeatable and not pause.remaining(),
             )
             logged.status = response.status
         pause.note(response.status, response.headers, may_begin=not is_for_stranger.get())
@@ -345,7 +358,11 @@ async def accepts_connections(
 async def _connect(host: str, port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
     """Connect to any of the addresses that a host has now. Raises OSError."""
     # asyncio's own lookup would hold a thread of its few for as long as a name server is silent.
-    addresses = [found["host"] for found in await HostLookup().resolve(host)]
+    by_family: dict[int, list[str]] = {}
+    for found in await HostLookup().resolve(host):
+        by_family.setdefault(found["family"], []).append(found["host"])
+    # In turns, because a VPN may drop all packets of IPv6.
+    addresses = [each for turn in zip_longest(*by_family.values()) for each in turn if each]
     for address in addresses[:-1]:
         with contextlib.suppress(OSError):
             async with asyncio.timeout(NEXT_ADDRESS):

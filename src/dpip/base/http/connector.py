@@ -47,9 +47,14 @@ current_attempt: ContextVar[SendAttempt] = ContextVar("current_attempt")
 
 
 class Connector(aiohttp.TCPConnector):
-    """Connects to the addresses that `hosts` finds. Each request needs a `current_attempt`."""
+    """Connects to the addresses that `hosts` finds. Each request needs a `current_attempt`.
 
-    def __init__(self, hosts: HostLookup, *, limit: int, limit_per_host: int) -> None:
+    If an address of an earlier lookup fails, and it `may_repeat`, it looks the host up again.
+    """
+
+    def __init__(
+        self, hosts: HostLookup, *, limit: int, limit_per_host: int, may_repeat: bool
+    ) -> None:
         resolver: Any = _Resolver(hosts)
         super().__init__(
             resolver=resolver,
@@ -59,6 +64,7 @@ class Connector(aiohttp.TCPConnector):
             socket_factory=_open_socket,
         )
         self._host_lookup = hosts
+        self._may_repeat = may_repeat
         self._opened_at: WeakKeyDictionary[object, network_changes.Moment] = WeakKeyDictionary()
         """By the protocol of each connection."""
 
@@ -70,10 +76,10 @@ class Connector(aiohttp.TCPConnector):
     ) -> Connection:
         """Return a connection for a request. Raises PrivateAddress, and the errors of aiohttp."""
         attempt = current_attempt.get()
-        if attempt.has_reused_connection:
+        if attempt.has_reused_connection and self._may_repeat:
             # That one has broken, and aiohttp asks for another. The idle ones are no better.
             network_changes.forget(attempt.host, attempt.began)
-        may_be_old_address = self._host_lookup.knows(attempt.host)
+        may_be_old_address = self._may_repeat and self._host_lookup.knows(attempt.host)
         while True:
             try:
                 connection = await super().connect(req, traces, timeout)

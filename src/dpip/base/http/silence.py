@@ -2,7 +2,7 @@
 
 When a VPN starts or the machine gets another address, open connections die without any error, and
 a host's old address may drop all packets. That looks just like a slow host. So the first attempt
-goes on, and whichever ends first counts: a slow host loses nothing.
+goes on, and whichever ends first counts, unless the host turns the later one away as one too many.
 """
 
 from __future__ import annotations
@@ -32,8 +32,8 @@ async def send_despite_silence(
 ) -> aiohttp.ClientResponse:
     """Return the response of `request`, or raise its error.
 
-    It is called again after each `patience` seconds in which the latest attempt may have been cut
-    off, if `may_repeat` returns true then.
+    It is called again after `patience` seconds in which the latest attempt may have been cut off,
+    if `may_repeat` returns true then. Later attempts get ever longer, for a slow link.
     """
     first = latest = _start(request, attempt)
     winner = None
@@ -44,6 +44,8 @@ async def send_despite_silence(
             )
             if first.task.done():
                 winner = first
+            elif _is_turned_away(latest.task):
+                await asyncio.wait({first.task})
             elif latest.task.done():
                 # The other hosts have the same network, and each would cost the same wait.
                 network_changes.forget_all(first.attempt.began)
@@ -52,6 +54,7 @@ async def send_despite_silence(
                 network_changes.forget(attempt.host, latest.attempt.began)
                 if latest is not first:
                     _abandon(latest.task)
+                    patience *= 2
                 latest = _start(request, SendAttempt(attempt.host, attempt.guard))
         return winner.task.result()
     finally:
@@ -70,6 +73,10 @@ def _start(request: Request, attempt: SendAttempt) -> _Running:
             raise
 
     return _Running(attempt, asyncio.create_task(run()))
+
+
+def _is_turned_away(task: asyncio.Task[aiohttp.ClientResponse]) -> bool:
+    return task.done() and task.exception() is None and task.result().status in {429, 503}
 
 
 def _abandon(task: asyncio.Task[aiohttp.ClientResponse]) -> None:

@@ -163,7 +163,7 @@ def apply(home: Path, name: str, before: bytes) -> None:
     except AlreadyRunning:
         sys.stderr.write(f"Stopped the node to apply {names}; another command has started it\n")
     else:
-        sys.stderr.write(f"Restarted the node at {node.url} to apply {names}\n")
+        sys.stderr.write(f"Restarted the node at {node.url} to apply the change of {names}\n")
 
 
 def _start_or_take_back(

@@ -114,6 +114,7 @@ def _examine(config: Settings, command_table: CommandTable) -> _Findings:
         tools_set_up=tools_set_up,
         of_home=[
             known,
+            _offline(config),
             _lost_team(config),
             _saved_network(config.home),
             _unverified(config, record),
@@ -182,6 +183,14 @@ def _problems(home: Path, node_url: str | None) -> DoctorReport:
     }
     has_failed = any(problem["part"] not in _OF_THE_NETWORK for problem in problems)
     return DoctorReport(facts, lines, failed=has_failed)
+
+
+def _offline(config: Settings) -> DoctorReport:
+    """Say that dpip is offline, which plain tools report as packages that do not exist."""
+    if not config.offline:
+        return DoctorReport({}, [])
+    line = "note: the setting offline is on, so tools find only what is stored"
+    return DoctorReport({"offline": True}, [line])
 
 
 def _lost_team(config: Settings) -> DoctorReport:

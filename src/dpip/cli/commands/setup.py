@@ -239,7 +239,7 @@ def about_open_shells(restored: Iterable[str]) -> list[str]:
         return []
     # It stops if the variables name an index that was in uv.toml, such as a team's.
     names = " ".join(shell_files.variables_to_unset(os.environ))
-    return [f"note: in open shells, run `unset {names}`, or uv may fail"]
+    return [f"note: uv may fail until you open a new shell, or run `unset {names}`"]
 
 
 def describe(answer: dict[str, Any], *, dry_run: bool) -> Iterator[str]:

@@ -114,4 +114,6 @@ def uncertain(reason: str, remedy: str = "") -> Concern:
 def in_one_line(error: DpipError) -> str:
     """Return an error in one line. Only its hint says how to give a login that is needed."""
     text = f"{error.message}; {error.hint}" if isinstance(error, LoginNeeded) else error.message
+    if "chain" in error.context:
+        text = ", ".join(text.splitlines())
     return " ".join(text.split())

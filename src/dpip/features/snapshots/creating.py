@@ -424,7 +424,11 @@ def _gather(config: Settings, args: argparse.Namespace, claim: FileClaim) -> _Co
         targets = read_projects(
             replace(request, places=(), requirements=SEEDS[:1], selection=None), {}
         ).tasks
-    if any(task.machines.is_guess for task in tasks):
+    if args.with_python:
+        # Each guess would add a whole Python, or fail for lack of one.
+        tasks = tuple(task for task in tasks if not task.machines.is_guess)
+        targets = tasks or targets
+    elif any(task.machines.is_guess for task in tasks):
         tasks = targets = _without_failing_guesses(tasks, config, args, claim)
     uv_version = ""
     if args.with_python:

@@ -153,14 +153,13 @@ class TeamClient:
         self.invitation = invitation
         self.settings = settings
         self.renewal = AccessRenewal(settings, invitation)
-        self._pool = AsyncPool()
+        self._pool = AsyncPool(may_repeat=False)
         self._connection = connection
         self._credentials = {"Authorization": f"Bearer {invitation.token}"}
         self._files: dict[bool, IndexClient] = {}
         """By `public_only`."""
         self._proven_at = 0.0
         self._clock_offset = clock_offset()
-        self._has_dead_connections = False
         self._failures = 0
         """The number of failed connections. After each, somebody else may be at the address."""
         self._failures_at_proof = 0
@@ -183,11 +182,10 @@ class TeamClient:
         return abs(clock_offset() - self._clock_offset) > 1
 
     def notice_sleep(self) -> bool:
-        """Return `has_slept`; if so, the next query connects anew and asks for the key."""
+        """Return `has_slept`; if so, the next query first asks for the key."""
         if not self.has_slept:
             return False
         self._clock_offset, self._proven_at = clock_offset(), 0.0
-        self._has_dead_connections = True
         return True
 
     def note_failure(self) -> None:
@@ -207,11 +205,6 @@ class TeamClient:
         url = self.invitation.url
         try:
             require_online(self.settings, url)
-            if self._has_dead_connections:
-                # Open connections seldom survive a sleep, and a request on one would wait for its
-                # time-out.
-                self._has_dead_connections = False
-                await self._pool.disconnect()
             answer = await self._exchange(query)
             is_refused = isinstance(answer, protocol.TokenRefused)
             if is_refused and await self.renewal.renew_after_refusal():

@@ -20,7 +20,7 @@ from dpip.features.prefetch.reading import search
 from dpip.features.prefetch.reading.files import RemoteIncludes
 from dpip.features.prefetch.reading.needs import LocalProject, Needs
 from dpip.features.prefetch.reading.project import needs_of
-from dpip.features.prefetch.reading.pythons import Candidate, Pythons, whole_version
+from dpip.features.prefetch.reading.pythons import PYTHON, Candidate, Pythons, whole_version
 from dpip.features.prefetch.running.trial_settings import needs_uv_pip
 from dpip.projects.build_needs import build_needs
 from dpip.resolver.markers.environment import target
@@ -42,6 +42,8 @@ def one_python(monkeypatch: pytest.MonkeyPatch) -> None:
 def write(path: Path, text: str = "") -> Path:
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_text(text)
+    if path.name == "pyvenv.cfg":
+        write(path.parent.joinpath(*PYTHON))
     return path
 
 

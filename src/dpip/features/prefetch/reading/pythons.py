@@ -50,7 +50,7 @@ if TYPE_CHECKING:
 ENVIRONMENT = "pyvenv.cfg"
 """The file that marks a virtual environment."""
 _VERSION = r"(\d\.\d{1,2}(?:\.\d{1,2})?)\b"
-_IN_VERSION_FILE = rf"(?m)^(?:c?python[-@]?)?{_VERSION}"
+_IN_VERSION_FILE = rf"(?m)^[ \t]*(?:c?python[-@]?)?{_VERSION}"
 _PLAIN_REQUEST = r"(?:c?python[-@]?)?3(?:\.\d+){0,2}|cpython-3\.\d+\.\d+(?:-\w+){3}"
 _NAME = r"(?!c?python)(?:[A-Za-z][\w.-]*)?"
 _VERSION_FILE = ".python-version"
@@ -242,7 +242,7 @@ class Pythons:
         for environment in environments:
             if environment is self._active_folder:
                 found += _from("the active environment", [self._active])
-            elif environment.parent.name in {"bin", "Scripts"}:
+            elif os.path.isfile(environment):  # noqa: PTH113 - it raises no error
                 found += _of_program(environment)
             else:
                 found += _of_environment(environment)
@@ -415,7 +415,7 @@ def _of_environment(environment: Path) -> list[Candidate]:
     """Return the Python of an environment by its files, unless that Python has been removed."""
     with suppress(ValueError):  # A file of the project may have put a null byte into the path.
         program = Path(venv_in(environment.parent, environment.name), *PYTHON)
-        if os.path.lexists(program) and not os.path.exists(program):  # noqa: PTH110 - no error
+        if not os.path.exists(program):  # noqa: PTH110 - it raises no error
             return []
         version = local_version(environment.parent, environment.name)
         return _from(str(shown_path(environment)), [version])

@@ -101,7 +101,7 @@ def record(
         recording = _recording(command, files, usual_pythons, is_whole=not warnings)
         save_recording(settings.home, folder, replace(recording, has_failed=code != 0))
         packages = counted(len({file.name for file in files}), "package")
-        lines.append(f"Added {packages} to this project; `dpip snapshot create` includes them")
+        lines.append(f"Added {packages} to this project, for offline use and for snapshots")
     names = sorted({file.filename for file in files})
     result = {"files": names, "not_kept": problems, "exit_code": code}
     print_result(result, *lines, as_json=as_json, is_prose=True)
