@@ -705,6 +705,7 @@ def test_a_named_file_is_installed_into_the_environment_of_this_folder(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     write(tmp_path / "here/.venv/conda-meta/python-3.97.1-0.json")
+    write(tmp_path.joinpath("here/.venv", *PYTHON))
     path = write(tmp_path / "elsewhere/requirements.txt", "lamp")
     monkeypatch.chdir(tmp_path / "here")
     assert [task.python for task in read([path])] == ["3.97"]
