@@ -88,6 +88,8 @@ class Trial:
             XDG_CONFIG_DIRS=str(folder / "system"),
             PATH=os.pathsep.join([str(self.uv.parent), os.defpath]),
             DPIP_TIMEOUTS="all=3600",
+            # A project may name such an index, which shows nothing at all.
+            DPIP_INDEXES_WITHOUT_LOGIN=",".join(f"{each.url}team" for each in indexes),
             UV_HTTP_RETRIES="0",
         )
         self.top = self.machine.project
