@@ -12,6 +12,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
+from urllib.error import HTTPError
 
 import pytest
 from starlette.requests import Request
@@ -65,8 +66,9 @@ def test_the_node_checks_ranges_against_the_hash_of_the_metadata(tmp_path: Path)
     liar = Liar(metadata=LIES["true-hash"])
     with liar, node(tmp_path, "--index-url", liar.url) as running:
         fetch(f"{running.simple}lamp/")
-        with pytest.raises(OSError, match="hash mismatch"):
+        with pytest.raises(HTTPError, match="hash mismatch") as refused:
             fetch(f"{running.url}{FILE}.metadata")
+        refused.value.close()
 
 
 # A team server without HTTPS
@@ -251,7 +253,8 @@ def test_nor_does_it_follow_a_redirect_to_pypi() -> None:
     with HTTPServer(("127.0.0.1", 0), Redirect) as server:
         server.timeout = 30
         threading.Thread(target=server.handle_request, daemon=True).start()
-        done = dpip("resolve", "lamp", "-i", f"http://127.0.0.1:{server.server_port}/simple/")
+        url = f"http://127.0.0.1:{server.server_port}/simple/"
+        done = dpip("resolve", "lamp", "-i", url, DPIP_INDEXES_WITHOUT_LOGIN=url)
     assert "leads to PyPI" in done.stderr
 
 

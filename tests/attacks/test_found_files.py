@@ -222,9 +222,9 @@ def test_a_clone_gets_no_password_by_using_the_name_of_the_users_index(
     monkeypatch.setenv("UV_INDEX_ACME_PASSWORD", "s3cret")
     project = '[project]\nname = "app"\nversion = "1"\ndependencies = ["lamp"]\n'
     write("pyproject.toml", f'{project}[[tool.uv.index]]\nname = "Acme"\nurl = "{stranger.url}"')
-    resolve("--no-build --no-config pyproject.toml")
-    assert stranger.requests
-    assert not any("authorization" in map(str.lower, each.headers) for each in stranger.requests)
+    said = resolve("--no-build --no-config pyproject.toml", code=2).err
+    assert "uv's login for Acme is not used" in said
+    assert not stranger.requests
 
 
 @pytest.mark.promise(name="credentials")

@@ -94,7 +94,8 @@ COMMANDS: dict[str, list[str]] = {
     "prefetch": ["requirements.txt", "including.txt", "direct.txt", "pyproject.toml", "{url}"],
     "snapshot create": [
         "direct.txt -o direct.car",
-        "requirements.txt -o packages.car",
+        "requirements.txt -o refused.car",
+        "pyproject.toml -o packages.car",
         "requirements.txt -o wheels --format wheelhouse",
     ],
     "snapshot show": ["packages.car", "{url}"],

@@ -139,8 +139,9 @@ def test_a_damaged_file_is_not_taken_for_the_right_one(tmp_path: Path) -> None:
                 url = urljoin(
                     f"{running.simple}app/", page(running.simple, "app")["files"][0]["url"]
                 )
-                with pytest.raises(urllib.error.HTTPError, match="50"):
+                with pytest.raises(urllib.error.HTTPError, match="50") as refused:
                     urllib.request.urlopen(url, timeout=20)
+                refused.value.close()
                 index.projects["app"] = [APP]
                 with urllib.request.urlopen(url, timeout=20) as response:
                     assert response.read() == APP.content

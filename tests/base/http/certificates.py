@@ -35,6 +35,9 @@ class Authority:
         made = _builder(_named(name), self.name, key).add_extension(
             x509.SubjectAlternativeName([address]), critical=False
         )
+        # Python 3.13 and later want the identifiers of keys, and the authority's key usage.
+        issuer = x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key())
+        made = made.add_extension(issuer, critical=False)
         private = key.private_bytes(
             serialization.Encoding.PEM,
             serialization.PrivateFormat.PKCS8,
@@ -52,6 +55,9 @@ def authority(folder: Path) -> Authority:
     made = _builder(name, name, key).add_extension(
         x509.BasicConstraints(ca=True, path_length=0), critical=True
     )
+    usage = x509.KeyUsage(True, False, False, False, False, True, False, False, False)
+    made = made.add_extension(usage, critical=True)
+    made = made.add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), False)
     pem = made.sign(key, hashes.SHA256()).public_bytes(serialization.Encoding.PEM)
     (folder / "ca.pem").write_bytes(pem)
     return Authority(folder, key, name)

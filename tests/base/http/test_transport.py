@@ -216,19 +216,18 @@ def test_a_netrc_is_read_and_a_broken_one_is_not_fatal(
 
 
 @pytest.mark.process
-def test_the_keyring_command_is_asked_after_a_401(
+def test_the_keyring_command_is_asked_first_for_a_user_without_a_password(
     site: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     program = tmp_path / "keyring"
     program.write_text(f'#!/bin/sh\necho "$@" >> {tmp_path}/log\necho fr0m-keyring\n')
     program.chmod(0o755)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
-    site.on("/a", 401)
     site.on("/a", 200, b"ok")
     user = site.url.replace("http://", "http://me@")
     transport = Transport([user], attempts=1)
     assert get(transport, site.url + "/a", {}, 10) == b"ok"
-    assert site.seen[1][1]["authorization"] == basic("me", "fr0m-keyring")
+    assert site.seen[0][1]["authorization"] == basic("me", "fr0m-keyring")
     assert get(transport, site.url + "/a", {}, 10) == b"ok"
     assert len((tmp_path / "log").read_text().splitlines()) == 1, "asked once"
     transport.close()
@@ -293,7 +292,6 @@ def test_the_keyring_command_is_asked_for_each_feed_if_the_library_has_no_login(
     feeds = {name: f"{site.url}/{name}/simple/" for name in ("a", "b")}
     transport = Transport([url.replace("://", "://me@") for url in feeds.values()], attempts=1)
     for name, url in feeds.items():
-        site.on(f"/{name}/simple/lamp/", 401)
         site.on(f"/{name}/simple/lamp/", 200, b"ok")
         assert get(transport, f"{url}lamp/", {}, 10) == b"ok"
         assert site.seen[-1][1]["authorization"] == basic("me", f"token of {url}")

@@ -492,7 +492,9 @@ def test_a_laptop_says_that_it_has_a_blocked_release(company: Company, subject: 
     assert "alarms" not in company.run("laptop", "status")
     company.run("server", "block", subject, "--why", "steals keys")
     assert "steals keys; but it was already downloaded" in company.run("laptop", "status")
-    assert f"downloaded by {ALICE} at" in company.run("server", "rules", "who-has", subject)
+    found = company.run("server", "rules", "who-has", subject)
+    assert f"passed on to the node of {ALICE} at" in found
+    assert "only seen as a download at 1" in found
     assert "alarms" not in company.run("server", "status")
     company.run("server", "block", "--undo", subject)
     assert "alarms" not in company.run("laptop", "status")

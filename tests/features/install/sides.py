@@ -231,6 +231,9 @@ class Sides:
             (folder / f"user/lib/python{sysconfig.get_python_version()}/site-packages").mkdir(
                 parents=True
             )
+        elif python == sys.executable and pip == "old-pip":
+            # That pip does not run on newer Pythons.
+            subprocess.run([self._pip, "-m", "venv", "--without-pip", self.prefix], check=True)
         elif python == sys.executable:
             venv.create(self.prefix, symlinks=True)
         else:

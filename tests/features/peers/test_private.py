@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sqlite3
 import urllib.error
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +22,7 @@ pytestmark = pytest.mark.process
 def spoken_of(home: Path, word: str) -> list[str]:
     """Return everything in a node's KOI database that contains a word."""
     found = []
-    with sqlite3.connect(f"file:{home}/koi/koi.sqlite3?mode=ro", uri=True) as database:
+    with closing(sqlite3.connect(f"file:{home}/koi/koi.sqlite3?mode=ro", uri=True)) as database:
         for table in ("bundle", "journal", "tombstone", "inbox", "outbox"):
             rows = database.execute(f"SELECT * FROM {table}")
             found += [f"{table}: {row}" for row in rows if any(word in str(cell) for cell in row)]

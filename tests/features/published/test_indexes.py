@@ -6,6 +6,7 @@ import sqlite3
 import subprocess
 import sys
 from concurrent.futures import Future
+from contextlib import closing
 from pathlib import Path
 from typing import Any
 
@@ -100,7 +101,7 @@ def state_path(home: Path) -> Path:
 def pending(home: Path) -> int:
     """Return how many processed projects are missing in the published root."""
     try:
-        with sqlite3.connect(f"file:{state_path(home)}?mode=ro", uri=True) as state:
+        with closing(sqlite3.connect(f"file:{state_path(home)}?mode=ro", uri=True)) as state:
             found: int = state.execute("SELECT count(*) FROM pending").fetchone()[0]
             return found
     except sqlite3.OperationalError:

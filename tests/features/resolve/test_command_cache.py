@@ -200,7 +200,8 @@ def test_indexes_come_from_pip_which_runs_once(
         assert "lib==2.0" in capsys.readouterr().out
         assert not asks(index, "app")
         assert asks(index, "lib")
-        assert asked == [("-c", config._FOLDERS)]
+        # The second question is which index is PyPI, because that one needs no login.
+        assert asked == [("-c", config._FOLDERS), ("-c", indexes._PUBLIC)]
 
 
 @pytest.mark.parametrize("more", [["--no-cache"], ["--refresh"]])

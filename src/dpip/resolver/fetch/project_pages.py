@@ -28,7 +28,7 @@ from dpip.base.errors import UsageError
 from dpip.base.files.cache_directory import MAX_LIFETIME, is_fresh
 from dpip.base.http.caching import FRESH_FOR, max_age
 from dpip.base.http.credentials import HOW_TO_AUTHENTICATE
-from dpip.base.http.errors import BadAnswer, HttpFailure, NotOffline
+from dpip.base.http.errors import OWN_ERROR, BadAnswer, HttpFailure, NotOffline
 from dpip.base.http.transport import Request
 from dpip.base.http.urls import (
     HIDDEN_PROJECT,
@@ -247,7 +247,7 @@ class ProjectPages:
 
     def _believed(self, name: str, answers: _Answers) -> _Answers:
         """Return answers, with only the pinned files if a denial among them is not believed."""
-        if not answers.records:
+        if not answers.denials or not any(map(_has_files, answers.records.values())):
             return answers
         try:
             self._denials.require_proof(answers.denials)
@@ -414,7 +414,7 @@ class ProjectPages:
             if answer is IndexAnswer.PAGE and response.status == 200:
                 fresh = _read(response, body, index, name, until=until, cached=cached)
         if answer is IndexAnswer.UNUSABLE:
-            raise BadAnswer(f"{bare} {NOT_A_PAGE}") if status == 200 else HttpFailure(bare, status)
+            raise BadAnswer(f"{bare} {NOT_A_PAGE}") if status == 200 else _failure(bare, response)
         if answer is not IndexAnswer.PAGE:
             self._denials.note_refusal(index, name, response)
         if answer is IndexAnswer.REFUSAL:
@@ -530,6 +530,14 @@ def _stored(cached: CachedPage | None, index: str) -> Stored:
 def _is_sent_on(url: str, response: Response) -> bool:
     """Return whether a request has ended at another host, which has got no credentials."""
     return not response.has_credentials and origin_of(response.url).host != origin_of(url).host
+
+
+def _failure(url: str, response: Response) -> HttpFailure:
+    """Return the error for an unexpected status, which need not be the index's own."""
+    error = HttpFailure(url, response.status)
+    if response.is_relayed and response.status == 503 and OWN_ERROR in response.headers:
+        error.message = f"the node cannot get {url} now (status 503; see `dpip status`)"
+    return error
 
 
 def _refusal(url: str, status: int) -> UnavailableFact:
