@@ -65,8 +65,17 @@ def test_a_page_without_files_is_a_denial(office: Office) -> None:
     empty = Reply(200, f"<html><body><h1>Links for {PRIVATE}</h1></body></html>".encode())
     office.company.script = lambda seen: empty if PRIVATE in seen.path else Reply(404)
     require(office, PRIVATE)
-    for command in ("prefetch", "resolve", "resolve"):
-        office.assert_stopped(office.run(command), HOW_TO_LOG_IN)
+    office.assert_stopped(office.run("prefetch"), HOW_TO_LOG_IN)
+    # By default, a resolve does not go past an index that has a page.
+    office.assert_stopped(office.run("resolve"))
+    done = office.run("resolve", UV_INDEX_STRATEGY="unsafe-best-match")
+    office.assert_stopped(done, HOW_TO_LOG_IN)
+
+
+def test_an_outage_is_not_reported_as_an_answer_of_the_index(office: Office) -> None:
+    require(office, PRIVATE, option="--index-url")
+    office.company.stop()
+    assert f"the node cannot get {office.company.url}{PRIVATE}/" in office.run("prefetch").stdout
 
 
 def test_dots_in_the_url_of_an_index(office: Office) -> None:
