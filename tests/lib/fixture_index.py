@@ -347,6 +347,8 @@ class IndexHandler(BaseHTTPRequestHandler):
             switches.truncate_times -= 1
             self.close_connection = True
             yield body[: switches.truncate]
+            # aiohttp drops the bytes that nobody has read when the connection ends.
+            time.sleep(0.2)
             return
         if not is_file or not switches.slow_piece:
             yield body
