@@ -136,7 +136,7 @@ def node_record(
             replace(temporary, path)
 
     def restore() -> None:
-        if not _is_record(path):
+        if _load(path) is None:
             write()
 
     write()
@@ -150,21 +150,21 @@ def node_record(
                 remove(path)
 
 
-def _is_record(path: Path) -> bool:
+def _load(path: Path) -> RunningNode | None:
+    """Return the record in a file; None if that is missing or damaged."""
     try:
-        return isinstance(json.loads(path.read_bytes())["url"], str)
-    except (OSError, ValueError, LookupError, TypeError):
-        return False
-
-
-def read_record(home: Path) -> RunningNode | None:
-    """Return the node of a home if it is running."""
-    try:
-        with open_shared(Home(home).node_record) as file:
+        with open_shared(path) as file:
             fields = json.load(file)
         # Another version of dpip may have written more fields, or fewer.
         record = RunningNode(**{name: fields.get(name) for name in RunningNode._fields})
     except (AttributeError, OSError, ValueError):
+        return None
+    return record if isinstance(record.pid, int) and isinstance(record.url, str) else None
+
+
+def read_record(home: Path) -> RunningNode | None:
+    """Return the node of a home if it is running."""
+    if (record := _load(Home(home).node_record)) is None:
         return None
     # Without start times, only the lock tells that a killed node has not left this record.
     if record.pid and not (record.started and this_process()[1]):

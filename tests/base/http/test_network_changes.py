@@ -16,6 +16,7 @@ from tests.lib.scripted_index import Reply, ScriptedIndex
 from tests.lib.timeouts import patient
 from tests.lib.waiting import until_async
 
+from dpip.base.http import network_changes
 from dpip.base.http.async_transport import AsyncPool, AsyncTransport
 from dpip.base.http.connection_settings import ConnectionSettings
 from dpip.base.http.pauses import Pauses
@@ -185,3 +186,37 @@ def test_a_wake_drops_all_that_was_kept(
             assert (len(old.requests), len(index.requests)) == (2, 1)
 
     laptop.run(story)
+
+
+@pytest.mark.parametrize("has_changed", [True, False])
+def test_a_silent_body_ends_only_after_a_change_of_the_network(has_changed: bool) -> None:
+    async def main() -> bytes:
+        may_go_on = asyncio.Event()
+
+        async def answer(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+            await reader.readuntil(b"\r\n\r\n")
+            writer.write(b"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\nla")
+            await may_go_on.wait()
+            writer.write(b"mp")
+            writer.close()
+
+        async with await asyncio.start_server(answer, "127.0.0.3") as server:
+            url = f"http://127.0.0.3:{server.sockets[0].getsockname()[1]}/"
+            pool = AsyncPool(patient(silent_connection=0.01))
+            transport = AsyncTransport(url, ConnectionSettings(), timeout=3600, pool=pool)
+            try:
+                async with await transport.request(url, {}) as response:
+                    if has_changed:
+                        network_changes.forget("127.0.0.3")
+                    else:
+                        asyncio.get_running_loop().call_later(0.1, may_go_on.set)
+                    return await response.read()
+            finally:
+                may_go_on.set()
+                await transport.aclose()
+
+    if has_changed:
+        with pytest.raises(aiohttp.ServerTimeoutError):
+            asyncio.run(main())
+    else:
+        assert asyncio.run(main()) == b"lamp"

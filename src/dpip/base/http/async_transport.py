@@ -35,7 +35,7 @@ from dpip.base.http.errors import BadAnswer, HostPaused, Unreachable
 from dpip.base.http.host_lookup import HostLookup
 from dpip.base.http.pauses import Pause, Pauses
 from dpip.base.http.private_addresses import AddressGuard, is_public
-from dpip.base.http.silence import send_despite_silence
+from dpip.base.http.silence import end_if_cut_off, send_despite_silence
 from dpip.base.http.urls import (
     MAX_REDIRECTS,
     NOT_FOUND,
@@ -304,6 +304,8 @@ class AsyncTransport:
                 may_repeat=lambda: is_repeatable and not pause.remaining(),
             )
             logged.status = response.status
+        if is_repeatable:
+            end_if_cut_off(response, next_host, self.pool.timeouts.silent_connection)
         pause.note(response.status, response.headers, may_begin=not is_for_stranger.get())
         return response
 

@@ -1,8 +1,10 @@
-"""Sends a request once more, on a new connection, if the first one stays silent.
+"""Does not wait for a silent connection that a change of the network may have killed.
 
 When a VPN starts or the machine gets another address, open connections die without any error, and
-a host's old address may drop all packets. That looks just like a slow host. So the first attempt
-goes on, and whichever ends first counts, unless the host turns the later one away as one too many.
+a host's old address may drop all packets. That looks just like a slow host. So the request is sent
+once more, on a new connection, while the first attempt goes on. Whichever ends first counts, unless
+the host turns the later one away as one too many. A body cannot be requested beside itself, so it
+is only given up once something else has shown that the network has changed.
 """
 
 from __future__ import annotations
@@ -61,6 +63,30 @@ async def send_despite_silence(
         for running in (first, latest):
             if running is not winner:
                 _abandon(running.task)
+
+
+def end_if_cut_off(response: aiohttp.ClientResponse, host: str, patience: float) -> None:
+    """Let a body fail once it is silent for `patience` seconds, and the network has changed.
+
+    Its download can then be resumed, for the sake of the next command, which joins it.
+    """
+    if (connection := response.connection) is None:
+        return
+    loop, since = asyncio.get_running_loop(), network_changes.moment()
+    timer: asyncio.TimerHandle
+
+    def check(received_before: int) -> None:
+        nonlocal timer
+        received, transport = response.content.total_bytes, connection.transport
+        # A transport is paused while its reader is the slow one.
+        is_silent = received == received_before and transport is not None and transport.is_reading()
+        if is_silent and not network_changes.is_current(host, since):
+            response.content.set_exception(aiohttp.ServerTimeoutError("the network has changed"))
+        else:
+            timer = loop.call_later(patience, check, received)
+
+    timer = loop.call_later(patience, check, response.content.total_bytes)
+    connection.add_callback(lambda: timer.cancel())  # noqa: PLW0108 - `timer` is replaced
 
 
 def _start(request: Request, attempt: SendAttempt) -> _Running:

@@ -142,6 +142,8 @@ def test_a_node_whose_record_was_deleted_is_reached_and_stopped(home: Path) -> N
     assert json.loads(dpip("status", "--json").stdout)["url"] == started["url"]
     Home(home).node_record.write_text("")
     until(Home(home).node_record.read_text)
+    Home(home).node_record.write_text('{"pid": [], "started": "1", "url": "http://127.0.0.1:9"}')
+    until(lambda: started["url"] in dpip("status", "--json").stdout)
     Home(home).node_record.unlink()
     assert json.loads(dpip("node", "stop", "--json").stdout)["stopped"] == started["pid"]
     assert not is_locked(home)
