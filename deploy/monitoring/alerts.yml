@@ -48,8 +48,15 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "The upstream index does not answer."
-          description: "Check the network and the setting index_url. Stored packages are served meanwhile."
+          summary: "The upstream index does not answer, or refuses all projects."
+          description: "`dpip status` says why. Stored packages are served meanwhile."
+
+      - alert: DpipMirrorStale
+        expr: time() - dpip_mirror_last_success_timestamp_seconds > 2 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "No sync of the mirror has succeeded for two days."
+          description: "`dpip mirror status` says why. If it shows no failure, check the job that runs the sync."
 
       - alert: DpipDatabaseDown
         expr: dpip_database_up == 0

@@ -32,6 +32,8 @@ from tests.lib.wheels import (
     noise,
 )
 
+NOTICE = b"<html><body><h1>Down for maintenance</h1><p>We will be back soon.</p></body></html>"
+
 
 @dataclass
 class Switches:
@@ -55,6 +57,8 @@ class Switches:
     ranges: bool = True
     status: int | None = None
     """Answer all requests with this status."""
+    notice: bool = False
+    """Answer all requests with the status 200 and a web page about maintenance."""
     hangs_up: bool = False
     """Close each connection without a response. Open connections outlast `stop`."""
     delay: float = 0.0
@@ -263,6 +267,8 @@ class IndexHandler(BaseHTTPRequestHandler):
             return None
         if switches.status is not None:
             return self.send(switches.status, "text/plain", b"switched")
+        if switches.notice:
+            return self.send(200, "text/html", NOTICE)
         if switches.credentials is not None and not self._authorized(switches.credentials):
             return self.send(401, "text/plain", b"who are you")
         if path == "/simple/":

@@ -221,7 +221,7 @@ class ConfiguredIndex:
         repeating = self.repeating(project, lambda upstream: upstream.read_range(url, 0, 1))
         await self.prepare()
         async with contextlib.AsyncExitStack() as stack:
-            with self._ending_retries(url), repeating, self.health.noting():
+            with self._ending_retries(url), repeating, self.health.noting(is_file=True):
                 await self.health.fail_if_absent(url)
                 opening = (await self.client()).open_file(url, offset=offset, known=known)
                 stream = await stack.enter_async_context(opening)
@@ -289,7 +289,6 @@ class ConfiguredIndex:
                 await asyncio.sleep(delay)
                 if await self._is_answered(*self._last_failed):
                     health.note_answer()
-                    health.recoveries += 1
             self._last_failed = None, self._open_root
             health.has_failed.clear()
 

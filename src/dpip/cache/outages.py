@@ -10,6 +10,9 @@ Requests for pages and downloads of files are noted here, and these follow:
     slow          it has answered nothing during a wait; as unresponsive, but tools go on waiting
     lost          it has been down for some seconds; clients are told that retries will not help
 
+A denial, or a notice in place of a page, is a *doubt*: it may concern one project only. The status
+shows it once `cross_check.py` has found that it concerns all.
+
 A slow host is not down. A tool that would wait for it without dpip also waits with dpip, for as
 long as the host accepts connections.
 
@@ -37,7 +40,7 @@ from dpip.base.http.async_transport import accepts_connections
 from dpip.base.http.urls import origin_of
 from dpip.base.system.clock import count_wakes
 from dpip.simple.answers import NOT_A_PAGE
-from dpip.simple.repository import NoResponse, UpstreamInvalid, UpstreamUnavailable
+from dpip.simple.repository import AccessDenied, NoResponse, UpstreamInvalid, UpstreamUnavailable
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -92,11 +95,17 @@ class HostHealth:
         """Whether the last check could not connect to the host, and it has not answered since."""
         self.has_failed = asyncio.Event()
         """Set at each failure, for a task that watches the host."""
+        self.doubt: DpipError | None = None
+        """The last error that may concern one project, or all."""
+        self.has_doubt = asyncio.Event()
+        """Set at each such error, for a task that finds out which it is."""
+        self.general_failure: DpipError | None = None
+        """The error that this task has got for all projects; None if the host works."""
         self.has_ever_answered = False
         self.has_answered_team = False
         """Whether it is known to have answered any server of this one's team."""
         self.recoveries = 0
-        """How often that task has found the host back, or the machine has woken."""
+        """How often an answer has followed a failure, or the machine has woken."""
         self.is_optional = is_optional
         """Returns whether the node is meant to work without the host."""
         self.may_be_firewalled: Callable[[], bool] = lambda: False
@@ -126,6 +135,13 @@ class HostHealth:
         return self._down_since is not None
 
     @property
+    def shown_failure(self) -> DpipError | None:
+        """Why the host does not work, as every view of the node's health says it."""
+        if self.failure is None or self.failure is self.doubt:
+            return self.general_failure
+        return self.failure
+
+    @property
     def is_worth_asking(self) -> bool:
         """Whether to ask the host about what is stored. Call `look_again` first."""
         return not self.is_down or self._may_be_back
@@ -153,7 +169,7 @@ class HostHealth:
         return time.monotonic() < until
 
     @contextlib.contextmanager
-    def noting(self) -> Iterator[None]:
+    def noting(self, *, is_file: bool = False) -> Iterator[None]:
         """Note how the request in the block ends. Raises HostLost in place of a NoResponse."""
         began = time.monotonic()
         try:
@@ -161,6 +177,10 @@ class HostHealth:
         except UpstreamUnavailable as error:
             if error.cause == NOT_A_PAGE:
                 self.note_portal()
+            # Pages would not show whether the host of the files accepts the node's login.
+            is_denial = isinstance(error, AccessDenied) and not (is_file and error.is_host_failure)
+            if is_denial or error.cause == NOT_A_PAGE:
+                self.note_doubt(error)
             if error.is_host_failure:
                 self.note_failure(error, began)
             else:
@@ -170,9 +190,10 @@ class HostHealth:
                 vars(lost).update(vars(error))
                 raise lost from None
             raise
-        except UpstreamInvalid:
+        except UpstreamInvalid as error:
             # That may be a captive portal, or a link that was never followed.
             self.note_portal()
+            self.note_doubt(error)
             raise
         except DpipError:
             # "Not found" is an answer too.
@@ -184,6 +205,8 @@ class HostHealth:
         """Note that the host has answered."""
         self._notice_wake()
         self._end_outage()
+        if self.failure is not None:
+            self.recoveries += 1
         self._answered_at, self.failure = time.monotonic(), None
         self.has_ever_answered = True
 
@@ -201,6 +224,11 @@ class HostHealth:
         self.failure, self._failed_at, self._answered_at = error, time.monotonic(), -inf
         self._may_be_back = False
         self.has_failed.set()
+
+    def note_doubt(self, error: DpipError) -> None:
+        """Note an error that may concern one project, or all."""
+        self.doubt = error
+        self.has_doubt.set()
 
     def note_portal(self) -> None:
         """Note an answer that may be from somebody else, to whom the host's name has led."""

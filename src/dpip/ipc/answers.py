@@ -115,6 +115,7 @@ class SavingsJson(TypedDict):
 
     percent: int | None
     saved_bytes: int
+    team_bytes: int
     reason: str | None
     text: str
 

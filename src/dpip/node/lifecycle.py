@@ -98,6 +98,7 @@ class Node:
             start("check of the bucket", self.core.problems.check_bucket, every=BUCKET_INTERVAL)
         if not self.settings.offline:
             start("upstream", self.index.upstream.watch)
+            start("refusals of upstream", self.core.pages.cross_check.watch)
             start("check of the proxy", self._network_mark.watch)
 
     async def aclose(self) -> None:

@@ -48,7 +48,16 @@ from dpip.base.http.urls import (
     without_credentials,
 )
 from dpip.base.units import format_limit
-from dpip.simple.answers import LOGIN_HINT, NOT_A_PAGE, IndexAnswer, IndexResponse, Stored, judge
+from dpip.simple.answers import (
+    LOGIN_HINT,
+    MAX_LIST_START,
+    NOT_A_PAGE,
+    IndexAnswer,
+    IndexResponse,
+    Stored,
+    begins_project_list,
+    judge,
+)
 from dpip.simple.codecs.project_list import HtmlListReader, JsonListReader
 from dpip.simple.model import MEDIA_PREFIX
 from dpip.simple.names import normalize, project_from_filename
@@ -316,6 +325,22 @@ class IndexClient:
                     yield entry
             for entry in reader.finish():
                 yield entry
+
+    async def lists_projects(self) -> bool:
+        """Return whether the index's URL has a list of projects. Only its start is read."""
+        start = b""
+        async with ask(self._transport, self._root, {"Accept": ACCEPT}) as response:
+            if response.status in NOT_FOUND:
+                return False
+            if response.status != 200:
+                raise _status_error(response.status, _headers(response), self._root)
+            if MEDIA_PREFIX in response.content_type:
+                return True
+            async for data in body(response, self._root):
+                start += data
+                if len(start) >= MAX_LIST_START:
+                    break
+        return begins_project_list(start, without_credentials(self._root))
 
     @contextlib.asynccontextmanager
     async def open_file(

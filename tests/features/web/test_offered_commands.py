@@ -119,12 +119,11 @@ def as_script(dockerfile, root):
     return f"mkdir -p {root}/uv; cp ~/.netrc {root}; {clean} bash -ec {shlex.quote(script)}"
 
 
-def run_all(commands, machine, server, other=None):
+def run_all(commands, machine, server):
     """Run the commands in the page's order, with its words in capitals filled in."""
     token = server.dpip("private", "token", "add", "of-the-test").stdout.strip()
     machine.environ["TWINE_PASSWORD"] = token
-    words = {"TOKEN": token, "NAME": "newcomer", "HOST": "lab.example", "NETWORK": "10.0.0.0/8"}
-    words = {"THIS-HOST": f"{machine.home.name}.example", **words}
+    words = {"TOKEN": token, "NAME": "newcomer"}
     words["INVITATION"] = server.dpip("invite", "of-the-page").stdout.strip()
     dockerfile = ""
     # Joining is the alternative to the other commands, and would make them work for its own reason.
@@ -138,8 +137,6 @@ def run_all(commands, machine, server, other=None):
             machine.run("uv venv -q --clear; env -u HTTPS_PROXY -u https_proxy uv sync --locked")
         elif "variables for uv" in label:
             append(machine.home / ".bashrc", text)
-        elif "to open a node" in label:
-            other.run(text)
         elif text:
             if text.startswith("RUN"):
                 text = as_script(f"{dockerfile}\n{text}", machine.home / "image")
@@ -151,11 +148,10 @@ def run_all(commands, machine, server, other=None):
     return "\n".join(text for _, text in commands)
 
 
-def test_as_the_owner(network, server):
+def test_as_the_owner(server):
     link = server.dpip("node", "open", "--print").stdout.strip().replace(TEAM_HOST, "127.0.0.1")
-    lab = network.machine("lab")
-    shown = run_all(offered(server, link, PAGES), server, server, other=lab)
-    for part in ("dpip setup", "rules dismiss", "mirror sync", "peers add", "invite", "twine"):
+    shown = run_all(offered(server, link, PAGES), server, server)
+    for part in ("dpip setup", "rules dismiss", "mirror sync", "lan on", "invite", "twine"):
         assert part in shown
 
 
@@ -164,13 +160,12 @@ def test_as_a_member(network, server, whose):
     alice = prepare(network.machine("alice"))
     alice.dpip("join", server.dpip("invite", "alice").stdout.strip())
     alice.run("pip install lamp acme-tool")
-    lab = network.machine("lab")
     commands = offered(alice, alice.dpip(whose, "open", "--print").stdout.strip(), PAGES)
     # A build from the member's own node needs a token of that node, as the page says.
     if whose == "node":
         own = alice.dpip("private", "token", "add", "image", "--read-only").stdout.strip()
         commands = [(label, text.replace("TOKEN", own)) for label, text in commands]
-    shown = run_all(commands, alice, server, other=lab)
+    shown = run_all(commands, alice, server)
     assert "pip install lamp==1.0" in shown
     for harmful in ("global.index-url", "pip install -i", "--default-index", "dpip invite"):
         assert harmful not in shown

@@ -1,12 +1,15 @@
 """The web page says only what is so, offers only what works, and has no dead end."""
 
+import html
 import re
+import shlex
 from dataclasses import replace
 
 import pytest
 from tests.features.private.old_index import import_archives
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import dpip, node
+from tests.lib.programs import ROOT
 from tests.lib.uploading import token, upload
 from tests.lib.waiting import until
 from tests.lib.wheels import wheel, wheel_bytes
@@ -106,7 +109,7 @@ def test_a_member_is_told_where_files_come_from(team):
             assert alice.ask(f"/files/{archive.sha256}/{archive.filename}").status == 200
             shown = page(alice, f"/project/{name}/")
             assert f"From {origin}" in shown
-            assert (">dpip install" in shown, "TOKEN" in shown) == (True, False)
+            assert (" dpip install" in shown, "TOKEN" in shown) == (True, False)
     assert "from upstream" not in page(alice, "/").partition("Recently stored")[2]
     assert server.url in page(alice, "/network").partition("Team server")[2]
 
@@ -207,7 +210,8 @@ def test_a_member_gets_commands_that_need_no_setup(team):
     shown = page(alice, "/project/acme-tool/") + page(alice, "/")
     installs = [text for text in re.findall(r"<pre>(.*)</pre>", shown) if " install " in text]
     installs += re.findall(r"<pre>(.*uv add.*)</pre>", shown)
-    assert [text.split()[0] for text in installs if "RUN" not in text] == ["dpip"] * 3
+    starts = [text.split()[:2] for text in installs if "RUN" not in text]
+    assert starts == [[f"DPIP_HOME={alice.home}", "dpip"]] * 3
 
 
 def test_a_private_download_is_not_counted_as_upstreams(team):
@@ -246,14 +250,14 @@ def test_a_blocked_project_that_was_never_fetched_is_called_blocked(running_node
 def test_a_refused_login_is_not_called_silence(running_node, index):
     index.switches.status = 401
     running_node.ask("/simple/lamp/")
-    assert "The upstream index refuses this node." in page(running_node, "/")
+    until(lambda: "The upstream index refuses this node." in page(running_node, "/"))
 
 
 def test_the_recipe_for_a_mirror_works_with_the_nodes_index(running_node, index, tmp_path):
     index.add("jupyterlab", wheel("jupyterlab", "1.0"))
-    recipe = re.findall(r"dpip [^<\n]*--home ~/mirror[^<\n]*", page(running_node, "/mirror"))
+    recipe = re.findall(r"dpip [^<\n]*--home ~/mirror[^<\n]*", of_owner(running_node, "/mirror"))
     for line in recipe:
-        typed = line.replace("~/mirror", str(tmp_path / "mirror")).replace("INDEX-URL", index.url)
+        typed = line.replace("~/mirror", str(tmp_path / "mirror"))
         done = dpip(*typed.split()[1:])
         assert done.returncode == 0, done.stderr
     assert index.count("/packages/") > 0
@@ -268,3 +272,85 @@ def test_a_long_readme_ends_with_a_word_and_a_note(running_node, index):
     shown = page(running_node, "/project/lamp/")
     assert re.search(r" lampshade\s*</pre>", shown)
     assert "shows only its beginning" in shown
+
+
+def of_owner(running, path):
+    owner = f"Bearer {running.node.core.owner.token()}"
+    return html.unescape(page(running, path, Authorization=owner))
+
+
+def test_a_member_does_not_call_saved_what_came_from_its_server(team):
+    server, alice = team.nodes["server"], team.nodes["alice"]
+    team.index.add("lamp", wheel("lamp", "1.0", size=10**6))
+    download(alice, team.index, "lamp")
+    overview = page(alice, "/")
+    assert ">0 %<" in overview
+    assert "0 B saved this month on this node; 1 MB came from the team server" in overview
+    assert re.search(r"<td>0 B</td><td>0 B</td><td>1 MB</td><td>0 B</td>", overview)
+    assert "0 B saved this month (0 %); 0 B came from upstream, and 1 MB from" in page(
+        alice, "/members"
+    )
+    assert "0 B saved this month; 1 MB came from the team server" in team.run("alice", "status")
+    metrics = alice.ask("/metrics").body.decode()
+    assert 'dpip_served_bytes_total{source="peers"} 0.0' in metrics
+    assert "dpip_savings_ratio 0.0" in metrics
+    assert b"Saved by the whole team" in server.ask("/members").body
+    assert "no peer had it" not in server.ask("/").body.decode() + team.run("server", "status")
+
+
+def test_the_owners_commands_are_for_this_node(index, tmp_path):
+    home = tmp_path / "Ann's <home> & more"
+    with node(home, "--index-url", index.url) as running:
+        [line] = re.findall(r"<pre>(.*private token add.*)</pre>", of_owner(running, "/"))
+        variable, _, *argv = shlex.split(line)
+        made = dpip(*argv, **dict([variable.split("=", 1)])).stdout.strip()
+        assert upload(running, made, wheel("acme-tool", "1.0"))[0] == 200
+        for path in ("/", "/project/acme-tool/", "/members", "/network", "/mirror"):
+            shown = of_owner(running, path)
+            assert re.findall(r"(?m)(?:<pre>|^)dpip (?!.* --home ).*", shown) == [], path
+            assert "DPIP_HOME" not in page(running, path)
+        owner = f"Bearer {running.node.core.owner.token()}"
+        assert "<home>" not in page(running, "/", Authorization=owner)
+
+
+def test_a_visitor_at_the_nodes_machine_is_told_to_ask_the_owner(running_node):
+    shown = page(running_node, "/") + page(running_node, "/members")
+    assert "Ask the owner of this node" in shown
+    assert "dpip node open" in shown
+    assert not re.search("<pre>dpip (private|invite)", shown)
+
+
+def test_uv_projects_get_no_recipe_with_another_upstream_than_pypi(running_node):
+    shown = page(running_node, "/")
+    assert ("uv.toml" in shown, "docs/manual/tools.md" in shown) == (False, True)
+
+
+def test_the_chapters_that_pages_name_exist():
+    templates = (ROOT / "src/dpip/features/web/templates").glob("*.html")
+    named = re.findall(
+        r'manual\("(\S+)", "(.+?)"\)', "".join(t.read_text("utf-8") for t in templates)
+    )
+    assert named
+    for chapter, title in named:
+        assert f"# {title}\n" in (ROOT / f"docs/manual/{chapter}.md").read_text("utf-8")
+
+
+def test_an_alarm_keeps_its_reason_and_says_what_to_do(running_node, index):
+    index.add("lamp", LAMP)
+    download(running_node, index, "lamp")
+    reason = "runs `curl | sh` " + "and more " * 25
+    command(running_node, "block", "lamp==1.0", "--why", reason.strip())
+    running_node.run_tasks("guard: alarms")
+    shown = of_owner(running_node, "/")
+    for part in ("runs `curl | sh`", "but it was already", "Find all copies", "dpip outdated"):
+        assert part in shown
+    assert "dpip rules who-has lamp==1.0" in shown
+    command(running_node, "block", "worm", "--why", "runs `rm`")
+    assert "runs `rm`" in page(running_node, "/project/worm/")
+
+
+def test_a_version_is_found_by_another_spelling(running_node, index):
+    index.add("lamp", LAMP)
+    download(running_node, index, "lamp")
+    assert "lamp==1.0<" in page(running_node, "/project/lamp/1.0.0/")
+    assert running_node.ask("/project/lamp/1.0.1/").status == 404

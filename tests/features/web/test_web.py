@@ -270,8 +270,9 @@ def test_savings_and_plots_count_downloads(tmp_path: Path) -> None:
             running.wait_until_idle()
             assert ">50 %<" in text(running, "/")
     with node(tmp_path, "--offline") as running:
-        for part in ("1 MB saved this month", "no peer had it", "Upstream sent 1 MB of 2 MB"):
+        for part in ("1 MB saved this month", "Upstream sent 1 MB of 2 MB"):
             assert part in text(running, "/")
+        assert "no peer had it" not in text(running, "/")
 
 
 @pytest.mark.process

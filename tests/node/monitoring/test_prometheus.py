@@ -45,6 +45,7 @@ SERIES = {
         'process_max_fds{job="dpip"}': "256x20",
     },
     "DpipPackageAlarm": {"dpip_guard_alarms": "0x10 1x10"},
+    "DpipMirrorStale": {"dpip_mirror_last_success_timestamp_seconds": "-200000x20"},
     "DpipClockWrong": {"dpip_time_seconds": "3600+60x20"},
 }
 """Faults that take long or need root, as the series that they cause."""
@@ -123,7 +124,10 @@ def test_faults_raise_alerts_and_every_panel_has_data(tmp_path: Path) -> None:
         for panel in json.loads(DASHBOARD.read_text())["panels"]:
             expressions += [target["expr"] for target in panel["targets"]]
         # Only a server with a database and a bucket has these: see tests/servers/test_outages.py.
-        for expression in sorted(set(expressions) - {"dpip_database_up", "dpip_bucket_up"}):
+        of_others = {"dpip_database_up", "dpip_bucket_up"}
+        # And only a mirror this one: see tests/faults/test_views_of_health.py.
+        of_others.add("dpip_mirror_last_success_timestamp_seconds")
+        for expression in sorted(set(expressions) - of_others):
             filled = re.sub(r"\$__\w+", "5m", expression).replace("$instance", ".*")
             until(partial(query, filled))
         running.kill()

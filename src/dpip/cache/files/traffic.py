@@ -1,7 +1,8 @@
 """Where the bytes of files came from, and why not from peers. Pure.
 
 A download counts once, for its source. Every request for the file but the first counts for the
-cache.
+cache. What the team server sends is not saved by this node: that server counts it, as saved if it
+had the file.
 """
 
 from __future__ import annotations
@@ -11,7 +12,7 @@ import json
 from collections import Counter
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.units import format_size
 
@@ -20,9 +21,8 @@ if TYPE_CHECKING:
 
 HOUR = 3600
 HOURS_KEPT = 8 * 24
-SOURCES = ("cache", "peers", "upstream")
-GOOD_PERCENT = 60
-"""Savings below which the summary names a reason."""
+HIGH_UPSTREAM_SHARE = 0.4
+"""The share of bytes from upstream above which the summary names a reason."""
 MAX_UNSERVED = 10_000
 SAVED_UNSERVED = 1000
 """Downloads that no client has received yet, and that are remembered beyond a restart."""
@@ -37,12 +37,43 @@ class MissReason(enum.StrEnum):
     UNREACHABLE = "peers out of reach"
 
 
+class BytesBySource(NamedTuple):
+    """Bytes of files by where they came from. Every figure about savings follows from these."""
+
+    cache: int
+    peers: int
+    team: int
+    upstream: int
+
+    @classmethod
+    def of(cls, counters: Mapping[str, int]) -> BytesBySource:
+        """Return the bytes in counters of `Traffic`."""
+        cache, peers, team, upstream = (counters.get(name, 0) for name in cls._fields)
+        return cls(cache, peers - team, team, upstream)
+
+    @property
+    def saved(self) -> int:
+        """Bytes that neither upstream nor the team server had to send."""
+        return self.cache + self.peers
+
+    @property
+    def size(self) -> int:
+        """All bytes."""
+        return sum(self)
+
+    @property
+    def percent(self) -> int | None:
+        """The share that is saved; None without any bytes."""
+        return 100 * self.saved // self.size if self.size else None
+
+
 @dataclass(frozen=True, slots=True)
 class SavingsSummary:
     """The savings of a month. `percent` is None before the first file."""
 
     percent: int | None
     saved_bytes: int
+    team_bytes: int
     reason: MissReason | None
     text: str
 
@@ -127,16 +158,17 @@ class Traffic:
     def summary(self, now: float) -> SavingsSummary:
         """Return the savings of the current calendar month, in UTC."""
         counts = self.this_month(now)
-        saved = counts["cache"] + counts["peers"]
-        if not saved + counts["upstream"]:
-            return SavingsSummary(None, 0, None, "no downloads this month")
-        percent = 100 * saved // (saved + counts["upstream"])
+        sources = BytesBySource.of(counts)
+        percent, saved, reason = sources.percent, sources.saved, None
+        if percent is None:
+            return SavingsSummary(None, 0, 0, None, "no downloads this month")
         text = f"{percent} % from peers or the cache, {format_size(saved)} saved this month"
-        if percent >= GOOD_PERCENT:
-            return SavingsSummary(percent, saved, None, text)
-        reason = max(MissReason, key=lambda one: counts[one.name])
-        text += f"; main reason: {reason} ({format_size(counts[reason.name])})"
-        return SavingsSummary(percent, saved, reason, text)
+        if sources.team:
+            text += f"; {format_size(sources.team)} came from the team server"
+        if sources.upstream > HIGH_UPSTREAM_SHARE * sources.size:
+            reason = max(MissReason, key=lambda one: counts[one.name])
+            text += f"; main reason: {reason} ({format_size(counts[reason.name])})"
+        return SavingsSummary(percent, saved, sources.team, reason, text)
 
     def encode(self) -> str:
         """Return the counters as JSON."""

@@ -57,6 +57,7 @@ class IndexFailure(UpstreamUnavailable):
     def __init__(self, response: PageResponse) -> None:
         problem = NOT_A_PAGE if response.status == 200 else f"returned {response.status}"
         super().__init__(f"{response.url} {problem}")
+        self.cause = problem
         self.response = response
 
 

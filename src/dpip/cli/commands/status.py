@@ -170,9 +170,11 @@ def _work_fields(
     savings = facts["savings"]
     has_team = any(report.has_team for report in reports)
     has_used_peers = facts.get("files_from_peers", 0) > 0
-    if has_team or has_used_peers or not is_alone(facts, loaded):
+    has_no_downloads = savings["percent"] is None
+    if has_used_peers or not is_alone(facts, loaded) or (has_team and has_no_downloads):
         fields.append(Field("savings", savings["text"]))
-    elif savings["saved_bytes"]:
+    elif has_team or savings["saved_bytes"]:
+        # Without peers, it would be no reason that none of them had a file.
         saved = format_size(savings["saved_bytes"])
         text = f"{savings['percent']} % from the cache, {saved} saved this month"
         fields.append(Field("savings", text))

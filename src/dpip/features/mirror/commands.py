@@ -52,6 +52,7 @@ if TYPE_CHECKING:
     import argparse
     from collections.abc import Iterator
 
+    from dpip.features.mirror.history import SyncHistory
     from dpip.features.mirror.sync.due import FollowedProject
     from dpip.features.mirror.sync.queue import Coverage
     from dpip.features.mirror.sync.sync import SyncRound
@@ -144,7 +145,7 @@ def _init_arguments(init: argparse.ArgumentParser) -> None:
 
 
 def run(args: argparse.Namespace) -> int:
-    """Run one command; the exit code is 1 if the mirror is incomplete."""
+    """Run one command; the exit code is 1 if the mirror is incomplete or its sync fails."""
     flags = {"home": args.home, "index_url": getattr(args, "index_url", None)}
     config = settings.load(flags)
     if args.action != "status":
@@ -296,14 +297,16 @@ def _index_for_node(url: str | None) -> Iterator[None]:
 
 
 def _one_round(config: Settings, limits: SyncLimits, args: argparse.Namespace) -> int:
-    _refuse_other_indexes(mirror.read(config.home), config)
     progress = Progress("syncing")
 
     def show(state: SyncRound) -> None:
         progress.show(state.planned, state.done)
 
-    with node_for_sync(config) as node, progress:
-        done, covered = syncing.sync(config, node, limits=limits, progress=show)
+    with syncing.recording_failure(config.home):
+        _refuse_other_indexes(mirror.read(config.home), config)
+        with node_for_sync(config) as node, progress:
+            done, covered = syncing.sync(config, node, limits=limits, progress=show)
+    covered = syncing.record_result(config.home, done, covered)
     for problem in done.problems:
         sys.stderr.write(f"warning: {problem}\n")
     configured = mirror.read(config.home)
@@ -359,13 +362,22 @@ def _status(config: Settings, *, as_json: bool) -> int:
             for one in missing
         ],
     }
-    lines = [*_lines(covered)]
+    lines = [*_lines(covered), *_history_lines(covered.syncs)]
     _add_head(config, answer, lines)
     lines += [f"problem: {problem}" for problem in covered.problems]
     lines += map(_failing_line, failing)
     lines += [f"missing: {one.filename}" for one in missing]
     print_result(answer, *lines, as_json=as_json, is_prose=True)
     return 0 if covered.complete else 1
+
+
+def _history_lines(syncs: SyncHistory) -> Iterator[str]:
+    if syncs.last_success is not None:
+        yield f"last successful sync: {moment(syncs.last_success)}"
+    if syncs.last_failure is not None:
+        yield f"last failed sync: {moment(syncs.last_failure)}: {syncs.reason}"
+    if syncs.failing_since is not None:
+        yield f"every sync has failed since {moment(syncs.failing_since)}"
 
 
 def _failing_line(project: FollowedProject) -> str:

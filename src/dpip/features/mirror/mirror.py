@@ -14,7 +14,7 @@ from dpip.base.errors import DpipError, HomeNotWritable, UsageError
 from dpip.base.files import toml
 from dpip.base.files.output import OutputFile
 from dpip.base.files.text import read_text
-from dpip.features.mirror import input_copies
+from dpip.features.mirror import history, input_copies
 from dpip.features.mirror.required import MirrorInputs, read_inputs
 from dpip.features.mirror.rules.config import is_pattern, parse_config, requirements_files
 from dpip.features.mirror.rules.platforms import machine_of
@@ -193,7 +193,7 @@ def status(configured: ConfiguredMirror, catalog: Catalog) -> Coverage:
     rules, problems = json.loads(catalog.get_mark(LAST_SYNC) or '["", []]')
     if rules != scope_of(configured, catalog).fingerprint:
         problems = ["no sync has finished with the present rules; run `dpip mirror sync`"]
-    return replace(coverage(catalog), problems=problems)
+    return replace(coverage(catalog), problems=problems, syncs=history.read(catalog))
 
 
 def unknown_projects(home: Path) -> list[str]:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 from filelock import FileLock, Timeout
 
 from dpip.base.errors import AlreadyRunning, DpipError, HomeNotWritable, NotRunning
-from dpip.features.mirror import input_copies, leaving
+from dpip.features.mirror import history, input_copies, leaving
 from dpip.features.mirror.answers import SYNC, WITHHELD_FILES
 from dpip.features.mirror.catching_up import CatchingUp
 from dpip.features.mirror.dependency_closure import FoundClosure, find_closure
@@ -32,6 +32,7 @@ from dpip.features.mirror.rules.platforms import PLATFORM_FAMILIES
 from dpip.features.mirror.rules.scope import (
     encode_closure,
 )
+from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.features.mirror.sync.sync import SyncLimits, SyncRound
 from dpip.features.published.kubo import KuboUnavailable
 from dpip.features.published.own_index import publish_mirror
@@ -133,7 +134,8 @@ def sync(
         done.problems += gaps(configured.selection, found.closure, databases)
         last_sync = [scope_of(configured, databases.catalog).fingerprint, done.problems]
         databases.catalog.set_mark(LAST_SYNC, json.dumps(last_sync)).result()
-        covered = status(configured, databases.catalog)
+        # An earlier failure says nothing about this sync.
+        covered = replace(status(configured, databases.catalog), syncs=history.SyncHistory())
     # A project without a solution holds up no other.
     is_up_to_date = has_asked_all and replace(covered, problems=[]).complete
     if is_up_to_date:
@@ -152,6 +154,29 @@ def sync(
         except DpipError as error:
             done.problems.append(f"cannot publish the mirror: {error.message}")
     return done, covered
+
+
+def record_result(home: Path, done: SyncRound, covered: Coverage) -> Coverage:
+    """Record a sync that has run to its end; return the coverage with the new history."""
+    with Databases(home) as databases:
+        reasons = [f"{one.name}: {one.problem}" for one in SyncQueue(databases.catalog).failing(1)]
+        reasons += done.problems
+        if not covered.complete:
+            reasons.append("the mirror is incomplete")
+        syncs = history.record(databases.catalog, reasons[0] if reasons else "", time.time())
+    return replace(covered, syncs=syncs)
+
+
+@contextlib.contextmanager
+def recording_failure(home: Path) -> Iterator[None]:
+    """Record a sync as failed if the block raises a DpipError."""
+    try:
+        yield
+    except DpipError as error:
+        # The disk may be the very reason.
+        with contextlib.suppress(DpipError), Databases(home) as databases:
+            history.record(databases.catalog, error.message, time.time())
+        raise
 
 
 def _withheld(node: Admin, name: str, files: Files) -> Collection[str]:

@@ -13,6 +13,7 @@ import msgspec
 
 from dpip import __version__
 from dpip.base.units import counted, format_size
+from dpip.cache.files.traffic import BytesBySource
 from dpip.features.guard.policy.summary import RuleSummary  # noqa: TC001 - msgspec reads the type
 from dpip.features.identity.rules import VerifiedIdentity  # noqa: TC001 - msgspec reads the type
 from dpip.features.team.answers import TeamStatus  # noqa: TC001 - msgspec reads the type
@@ -67,6 +68,8 @@ class TeamSavings(msgspec.Struct, frozen=True):
     saved_bytes: int
     upstream_bytes: int
     percent: int | None
+    team_bytes: int = 0
+    """What this node has got from its own team server."""
 
     @property
     def text(self) -> str:
@@ -74,7 +77,10 @@ class TeamSavings(msgspec.Struct, frozen=True):
         if self.percent is None:
             return "no downloads this month"
         saved, rest = format_size(self.saved_bytes), format_size(self.upstream_bytes)
-        return f"{saved} saved this month ({self.percent} %); {rest} came from upstream"
+        text = f"{saved} saved this month ({self.percent} %); {rest} came from upstream"
+        if self.team_bytes:
+            text += f", and {format_size(self.team_bytes)} from the team server"
+        return text
 
 
 class TeamOverview(msgspec.Struct, frozen=True):
@@ -99,8 +105,8 @@ TEAM_OVERVIEW: AdminQuery[TeamOverview] = AdminQuery(
 
 def own_report(counters: Mapping[str, int]) -> MemberReport:
     """Return what a node says about itself, given `Traffic.this_month`."""
-    saved = counters["cache"] + counters["peers"] - counters["team"]
-    return MemberReport(__version__, saved, counters["upstream"])
+    own = BytesBySource.of(counters)
+    return MemberReport(__version__, own.saved, own.upstream)
 
 
 def members_of(
@@ -144,11 +150,12 @@ def members_of(
 
 def savings_of(counters: Mapping[str, int], members: Sequence[Member]) -> TeamSavings:
     """Return what a node with these counters has saved, together with its members."""
-    saved = counters["cache"] + counters["peers"] + sum(each.saved_bytes for each in members)
-    upstream = counters["upstream"] + sum(each.upstream_bytes for each in members)
-    return TeamSavings(
-        saved, upstream, 100 * saved // (saved + upstream) if saved + upstream else None
+    own = BytesBySource.of(counters)
+    together = own._replace(
+        cache=own.cache + sum(member.saved_bytes for member in members),
+        upstream=own.upstream + sum(member.upstream_bytes for member in members),
     )
+    return TeamSavings(together.saved, together.upstream, together.percent, together.team)
 
 
 def about_members(members: Sequence[Member]) -> str:

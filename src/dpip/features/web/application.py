@@ -8,6 +8,7 @@ from __future__ import annotations
 import base64
 import gzip
 import hashlib
+from functools import partial
 from importlib.resources import files
 from typing import TYPE_CHECKING
 from urllib.parse import parse_qsl
@@ -20,6 +21,7 @@ from dpip.base.errors import DpipError
 from dpip.base.handlers.requests import base_path, header
 from dpip.base.secrets.url_secrets import hide_urls
 from dpip.features.web.display import FILTERS
+from dpip.features.web.recipes import command_for
 from dpip.features.web.search import Query
 from dpip.features.web.views import ProjectBlocked
 from dpip.features.web.visitors import SignInRequired, identify
@@ -142,7 +144,12 @@ class WebPages:
     async def _render(self, request: Request, visitor: Visitor, view: View) -> str:
         name, values = view
         template = self._templates.get_template(f"{name}.html")
-        common = {"visitor": visitor, "view": name, "root": base_path(request)}
+        common = {
+            "visitor": visitor,
+            "view": name,
+            "root": base_path(request),
+            "for_visitor": partial(command_for, visitor, self._core.settings.home),
+        }
         return await self._views.run(template.render, values | common)
 
     def _own_url(self, request: Request) -> str:

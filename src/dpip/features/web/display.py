@@ -5,19 +5,20 @@ from __future__ import annotations
 import math
 import shlex
 import time
+from collections import Counter
 from dataclasses import dataclass
 from itertools import accumulate
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, Any
 
 from dpip.base.times import moment
 from dpip.base.units import counted, format_ago, format_size
 from dpip.cache.files.sources import ORIGIN
-from dpip.cache.files.traffic import HOUR
+from dpip.cache.files.traffic import HOUR, BytesBySource
 from dpip.features.guard.rules import issuer_name
 from dpip.simple.routing import DEFAULT_SOURCE, TEAM
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Mapping
+    from collections.abc import Callable, Mapping
 
     from dpip.features.peers.peer import PeerStatus
 
@@ -33,41 +34,17 @@ _ORIGINS = {
 }
 
 
-class TrafficSample(NamedTuple):
-    """The counters of `Traffic` that are plotted."""
-
-    cache: int
-    peers: int
-    upstream: int
-    requests: int
-    failures: int
-
-    @classmethod
-    def of(cls, hours: Iterable[Mapping[str, int]]) -> TrafficSample:
-        """Return the sums over some hours."""
-        counters = list(hours)
-        return cls._make(sum(one.get(name, 0) for one in counters) for name in cls._fields)
-
-    @property
-    def saved(self) -> int:
-        """Bytes that upstream did not have to send."""
-        return self.cache + self.peers
-
-    @property
-    def size(self) -> int:
-        """All bytes."""
-        return self.saved + self.upstream
-
-
 @dataclass(frozen=True, slots=True)
 class WeekPlot:
     """The traffic of seven days in UTC. Bars and days have labels; the bars end at the present."""
 
-    bars: list[tuple[str, TrafficSample]]
-    days: list[tuple[str, TrafficSample]]
-    total: TrafficSample
+    bars: list[tuple[str, BytesBySource]]
+    days: list[tuple[str, BytesBySource]]
+    total: BytesBySource
     saved: list[int]
     """The running total of saved bytes before the first bar, and after each."""
+    requests: int
+    failures: int
     width: int = DAYS * 24 // BAR_HOURS
 
 
@@ -76,19 +53,26 @@ def plot_week(hours: Mapping[int, Mapping[str, int]], now: float) -> WeekPlot:
     last = int(now // HOUR)
     first = (last // 24 - DAYS + 1) * 24
 
-    def series(step: int, label: str) -> list[tuple[str, TrafficSample]]:
+    def summed(start: int, end: int) -> Counter[str]:
+        return sum((Counter(hours.get(hour, {})) for hour in range(start, end)), Counter())
+
+    def series(step: int, label: str) -> list[tuple[str, BytesBySource]]:
         return [
             (
                 time.strftime(label, time.gmtime(start * HOUR)),
-                TrafficSample.of(hours.get(hour, {}) for hour in range(start, start + step)),
+                BytesBySource.of(summed(start, start + step)),
             )
             for start in range(first, last + 1, step)
         ]
 
-    bars = series(BAR_HOURS, "%a %H:%M")
-    saved = list(accumulate((bar.saved for _, bar in bars), initial=0))
+    bars, week = series(BAR_HOURS, "%a %H:%M"), summed(first, last + 1)
     return WeekPlot(
-        bars, series(24, "%a"), TrafficSample.of(bar._asdict() for _, bar in bars), saved
+        bars=bars,
+        days=series(24, "%a"),
+        total=BytesBySource.of(week),
+        saved=list(accumulate((bar.saved for _, bar in bars), initial=0)),
+        requests=week["requests"],
+        failures=week["failures"],
     )
 
 
@@ -113,6 +97,11 @@ def peer_name(peer: PeerStatus) -> str:
     return peer.rid.split(":", 2)[-1].rpartition("+")[0][:60] or "unnamed"
 
 
+def sentence(hint: str) -> str:
+    """Return a hint, which may be a clause, as a sentence of its own."""
+    return hint[:1].upper() + hint[1:].removesuffix(".") + "." if hint else ""
+
+
 FILTERS: dict[str, Callable[..., Any]] = {
     "ago": format_ago,
     "axis_top": axis_top,
@@ -124,5 +113,6 @@ FILTERS: dict[str, Callable[..., Any]] = {
     "peer_name": peer_name,
     "percent": lambda part, whole: round(100 * part / whole, 1) if whole else 0,
     "quote": shlex.quote,
+    "sentence": sentence,
     "size": format_size,
 }

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, NamedTuple
 import msgspec
 from cachetools import LRUCache
 from packaging.requirements import Requirement
+from packaging.utils import canonicalize_version
 from packaging.version import Version
 
 from dpip.base.errors import DpipError
@@ -146,7 +147,10 @@ class ReleaseReader:
         for file in project.files:
             releases.setdefault(version_in(file.filename) or "other", []).append(file)
         if version and version not in releases:
-            return None
+            # "1.0.0" is another spelling of "1.0".
+            spellings = {canonicalize_version(number): number for number in releases}
+            if not (version := spellings.get(canonicalize_version(version), "")):
+                return None
         numbers = sorted(releases, key=_order, reverse=True)
         best = "" if lists_all or version else _first_choice(numbers, releases)
         if best and (stored := self._stored_keys(record.source, releases[best])):

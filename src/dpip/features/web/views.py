@@ -14,13 +14,14 @@ from urllib.parse import urlsplit
 
 from dpip.base.errors import DpipError
 from dpip.base.handlers.fair_shares import SharedThreads
+from dpip.base.pip.indexes import is_public_index
 from dpip.base.pip.program import PipMissing
 from dpip.client.setup.plain_tools import FIRST_UV_TEXT
 from dpip.client.setup.setup import uv_values, uv_variables
 from dpip.client.setup.shell_files import script_lines
 from dpip.features.guard.rules import WITHHELD, NoticeKind
 from dpip.features.identity.server.trust import trust_rules
-from dpip.features.mirror import mirror
+from dpip.features.mirror import history, mirror
 from dpip.features.mirror.sync import queue
 from dpip.features.private.packages import PrivatePackages
 from dpip.features.team.overview import about_members
@@ -99,8 +100,9 @@ class Views:
         core = self._core
         health = await core.problems.describe(detailed=visitor.is_owner)
         problems = health.get("problems", [])
+        await core.index.upstream.prepare()
         values = {"problems": problems, **self._address(url, visitor)}
-        values["uv_files"] = await self.run(_uv_files, url, core.defaults.public_hosts)
+        values["uv_files"] = await self.run(self._uv_recipe, url)
         values["first_uv"] = FIRST_UV_TEXT
         as_member = self._team.as_member
         team = as_member.membership.describe() if as_member else None
@@ -131,6 +133,12 @@ class Views:
                 "peers": self._peers.report(),
             }
         return "overview", values
+
+    def _uv_recipe(self, url: str) -> dict[str, str]:
+        """Return the files for uv if they are sure to work. It needs the paths of PyPI's files."""
+        files = _uv_files(url, self._core.defaults.public_hosts)
+        upstream = self._core.index.upstream.root
+        return files if files and upstream and is_public_index(upstream) else {}
 
     async def uv_file(self, url: str, name: str) -> bytes:
         """Return one of the two files with which uv uses this node, for image builds."""
@@ -266,7 +274,7 @@ class Views:
             "peers": sorted(self._peers.report(), key=lambda peer: -peer.size),
             "upstream": upstream.url if visitor.is_owner else "",
             "team": as_member.membership.describe() if as_member else None,
-            "upstream_fails": upstream.health.failure is not None,
+            "upstream_fails": upstream.health.shown_failure is not None,
         }
 
     async def team(self, visitor: Visitor) -> View:
@@ -279,10 +287,9 @@ class Views:
     async def mirror(self, visitor: Visitor) -> View:
         """Show how complete the mirror is, and what fails."""
         visitor.require_reader()
-        upstream = ""
-        if self._core.settings.index_url:
-            # The URL may have a token in its path.
-            upstream = self._core.index.upstream.url if visitor.is_owner else "INDEX-URL"
+        # The URL may have a token in its path.
+        is_shown = visitor.is_owner and self._core.settings.index_url
+        upstream = self._core.index.upstream.url if is_shown else ""
         return "mirror", {"upstream": upstream, **await self.run(self._mirror)}
 
     async def _update_index(self) -> bool:
@@ -320,7 +327,8 @@ class Views:
                 counted = replace(queue.coverage(self._catalog), problems=[error.message])
             self._coverage = began + (time.monotonic() - began) * COUNT_INTERVAL_FACTOR, counted
         failing = queue.SyncQueue(self._catalog).failing(PAGE_SIZE)
-        return {"coverage": self._coverage[1], "failing": failing}
+        coverage = replace(self._coverage[1], syncs=history.read(self._catalog))
+        return {"coverage": coverage, "failing": failing}
 
     def _uploads(self, name: str) -> list[File]:
         """Return the files that stand beside upstream's."""

@@ -54,9 +54,9 @@ class Visitor:
     needs_token: bool = False
 
     @property
-    def runs_node(self) -> bool:
-        """Whether the visitor is likely to have a shell on the node's machine."""
-        return self.is_owner or self.is_at_node
+    def uses_this_home(self) -> bool:
+        """Whether the visitor's own commands of dpip are meant for this very node."""
+        return self.is_owner or (self.is_at_node and self.is_member)
 
     def may_see(self, routes: Routes, name: str, source: str) -> bool:
         """Return whether a project is visible, given the source of its stored page."""

@@ -29,7 +29,8 @@ from dpip.archives import RemoteStoreError
 from dpip.base.errors import DpipError
 from dpip.base.system.files import NO_SPACE
 from dpip.ipfs.disk import SharedArchiveStore
-from dpip.simple.repository import AccessDenied
+from dpip.simple.answers import NOT_A_PAGE
+from dpip.simple.repository import AccessDenied, UpstreamInvalid, UpstreamUnavailable
 from dpip.store.archives.uploads import ObjectStoreUnavailable
 from dpip.store.checks.problems import DAMAGE, Problem, problems_of_home, status_of
 
@@ -46,8 +47,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger(__name__)
 PARTS = (
-    "background", "bucket", "certificate", "database", "disk", "peers", "pins", "restored",
-    "routes", "rules", "sign-in", "store", "team", "upstream", *DAMAGE,
+    "background", "bucket", "certificate", "database", "disk", "mirror", "peers", "pins",
+    "restored", "routes", "rules", "sign-in", "store", "team", "upstream", *DAMAGE,
 )  # fmt: skip
 """The values of `Problem.part`."""
 CHECK_INTERVAL = 5.0
@@ -188,12 +189,11 @@ class KnownProblems:
 
     def _upstream(self) -> Problem | None:
         health = self._index.upstream.health
-        if (failure := health.failure) is None or self._settings.offline or health.is_absent:
+        if (failure := health.shown_failure) is None or self._settings.offline or health.is_absent:
             return None
-        is_refused = isinstance(failure, AccessDenied)
         return Problem(
             "upstream",
-            f"The upstream index {'refuses this node' if is_refused else 'does not answer'}.",
+            f"The upstream index {fault_of(failure)}.",
             failure.hint
             or "Check the network and the setting index_url. Stored packages are served meanwhile.",
             failure.message,
@@ -237,6 +237,16 @@ class KnownProblems:
             # They most likely fail because of that outage.
             is_degraded=self._has_outage("database"),
         )
+
+
+def fault_of(failure: DpipError) -> str:
+    """Return what an index with this error does, in words that everybody may see."""
+    if isinstance(failure, AccessDenied):
+        return "refuses this node"
+    is_notice = isinstance(failure, UpstreamUnavailable) and failure.cause == NOT_A_PAGE
+    if is_notice or isinstance(failure, UpstreamInvalid):
+        return "sends something else than its pages, such as a notice"
+    return "does not answer"
 
 
 def disk_problem(home: Path) -> Problem | None:

@@ -20,6 +20,7 @@ from cachetools import LRUCache
 from dpip.base.errors import DpipError
 from dpip.base.http.urls import BY_REDIRECT, BY_UPSTREAM, is_in_index
 from dpip.base.secrets.url_secrets import bare_url
+from dpip.cache.cross_check import CrossCheck
 from dpip.cache.outages import HostHealth
 from dpip.cache.pages.available import AvailableFiles
 from dpip.cache.pages.cache import PageCache
@@ -115,6 +116,13 @@ class Pages:
             stored.catalog,
             in_outage,
             patience=settings.timeouts.stored_page,
+        )
+        self.cross_check = CrossCheck(
+            index.upstream,
+            self.nearest,
+            stored.catalog,
+            is_private=index.is_private,
+            first_delay=settings.timeouts.upstream_check,
         )
         client = ConfiguredClient(
             index.upstream,

@@ -15,7 +15,7 @@ from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 
 from dpip.base.errors import DpipError
 from dpip.base.handlers.responses import uncached
-from dpip.cache.files.traffic import SOURCES, MissReason, Traffic
+from dpip.cache.files.traffic import BytesBySource, MissReason, Traffic
 from dpip.node.health.problems import PARTS
 from dpip.node.monitoring import logs
 from dpip.node.monitoring.refusals import PATHS, RecentRequests, RefusedHosts
@@ -152,8 +152,8 @@ def _health(core: NodeCore) -> Iterator[Metric]:
     if not core.settings.offline:
         yield GaugeMetricFamily(
             "dpip_upstream_up",
-            "1 if the upstream index answered the last request, else 0.",
-            core.index.upstream.health.failure is None,
+            "0 if the upstream index does not answer, or refuses all projects, else 1.",
+            core.index.upstream.health.shown_failure is None,
         )
     faults = CounterMetricFamily(
         "dpip_faults", "Faults that the node worked around; see its log.", labels=["fault"]
@@ -189,7 +189,7 @@ def _savings(traffic: Traffic) -> Iterator[Metric]:
     served = CounterMetricFamily(
         "dpip_served_bytes", "Bytes of files by their source.", labels=["source"]
     )
-    yield _with_values(served, {source: total[source] for source in SOURCES})
+    yield _with_values(served, BytesBySource.of(total)._asdict())
     missed = CounterMetricFamily(
         "dpip_missed_bytes", "Bytes from upstream, by why no peer sent them.", labels=["reason"]
     )

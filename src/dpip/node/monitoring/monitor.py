@@ -15,7 +15,7 @@ from dpip.base.system.files import NO_SPACE
 from dpip.ipc.relay_protocol import DO_NOT_RETRY, PASS_THROUGH
 from dpip.node.access.access_control import HostNotAllowed
 from dpip.node.access.error_answers import error_response, stopping_tool
-from dpip.simple.repository import UpstreamInvalid, UpstreamUnavailable
+from dpip.simple.repository import AccessDenied, UpstreamInvalid, UpstreamUnavailable
 from dpip.simple.server import STALE
 
 if TYPE_CHECKING:
@@ -105,7 +105,7 @@ class RequestMonitor:
         finally:
             seconds = time.perf_counter() - began
             log.debug("%s %s: HTTP %d in %.3f s", request.method, path, status, seconds)
-            is_fault = status >= 500 or status == DO_NOT_RETRY
+            is_fault = status >= 500 or status == DO_NOT_RETRY or isinstance(refused, AccessDenied)
             failed = broke_off or (is_fault and refused is not None)
             segment = path[1:].partition("/")[0]
             route = segment if segment in self._routes else "other"

@@ -23,10 +23,11 @@ from packaging.tags import platform_tags
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
 from dpip.base.handlers.requests import CROSS_SITE, client_address
 from dpip.ipc.relay_protocol import COMMAND_ID
+from dpip.node.health.problems import fault_of
 from dpip.node.interfaces.explainer import UNAVAILABLE, UNKNOWN, Explainer, Refusal
 from dpip.node.monitoring.missing import describe_missing
 from dpip.simple.names import normalize, project_from_filename
-from dpip.simple.repository import AccessDenied, ProjectNotFound
+from dpip.simple.repository import ProjectNotFound
 from dpip.simple.server import project_of_placeholder
 
 if TYPE_CHECKING:
@@ -388,7 +389,7 @@ class Refusals:
         elif refusal.error in UNKNOWN and (rule := await self._excluded(name)) is not None:
             return rule
         elif refusal.error in UNAVAILABLE and (failure := index.upstream.health.failure):
-            fault = "refuses this node" if isinstance(failure, AccessDenied) else "does not answer"
+            fault = fault_of(failure)
             message = f"The upstream index {fault}. {failure.message}"
             if failure.project != name:
                 # The last request that failed was for another project, whose URL would mislead.

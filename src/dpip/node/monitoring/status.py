@@ -35,6 +35,7 @@ async def answer_health(core: NodeCore, services: Sequence[Service], request: Re
         "savings": {
             "percent": savings.percent,
             "saved_bytes": savings.saved_bytes,
+            "team_bytes": savings.team_bytes,
             "reason": savings.reason,
             "text": savings.text,
         },

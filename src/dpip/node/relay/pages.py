@@ -150,9 +150,12 @@ class ToolClient(PageClient):
         )
         if answer is IndexAnswer.PAGE:
             return received(response, known, root)
+        failure = IndexFailure(response)
+        if answer is not IndexAnswer.NO_PROJECT and self._nearest is not None:
+            # The tool has asked upstream as the node would have.
+            self.health.note_doubt(failure)
         if answer is not IndexAnswer.UNUSABLE:
             raise IndexRefusal(name, response, answer)
-        failure = IndexFailure(response)
         self.health.note_portal()
         # Without a stored page, the URL may just as well belong to no index at all.
         failure.is_host_failure = stored is not Stored.NO_PAGE

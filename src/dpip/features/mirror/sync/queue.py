@@ -5,9 +5,10 @@ An interrupted sync continues with the remaining projects.
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
+from dpip.features.mirror.history import SyncHistory
 from dpip.features.mirror.sync.due import FollowedProject, SyncItem
 from dpip.features.mirror.sync.listed_files import incomplete_projects, listed_totals
 
@@ -139,7 +140,8 @@ class Coverage:
     """Completeness of a mirror; sizes are in bytes, as far as they are known.
 
     `late` projects are due, `failing` ones failed. `gone` counts tombstones by reason.
-    `problems` are the reasons why the mirror may lack more than these numbers show.
+    `problems` are the reasons why the mirror may lack more than these numbers show. While `syncs`
+    fail, it may lack all that is new.
     """
 
     projects: int
@@ -152,11 +154,13 @@ class Coverage:
     gone: dict[str, int]
     serial: int | None
     problems: Sequence[str] = ()
+    syncs: SyncHistory = field(default_factory=SyncHistory)
 
     @property
     def complete(self) -> bool:
         """Whether nothing is late, failing or missing."""
-        return not (self.late or self.failing or self.problems) and self.stored == self.files
+        has_gaps = self.late or self.failing or self.problems or self.syncs.is_failing
+        return not has_gaps and self.stored == self.files
 
 
 def coverage(catalog: Catalog) -> Coverage:

@@ -44,7 +44,7 @@ from dpip.features.mirror.sync.plan import (
 from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.simple.answers import LOGIN_HINT
 from dpip.simple.client import bypasses_caches, patiently
-from dpip.simple.repository import HostBusy, ProjectNotFound, UpstreamInvalid
+from dpip.simple.repository import HostBusy, ProjectNotFound, UpstreamInvalid, UpstreamUnavailable
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.catalog.tombstones import QUARANTINED
@@ -167,14 +167,26 @@ class Sync:
             await apply_changed_upstream(self._catalog, self._origin.root, self._now())
         named = filter(self._is_mirrored, self._scope.names)
         await queue_new_names(self._catalog, named, self._now())
-        self._is_list_empty = not await queue_changes(
-            self._catalog,
-            selectable_projects(self._unfiltered, self._scope),
-            self._is_mirrored,
-            now=self._now(),
-            recheck=self._limits.recheck,
-        )
+        try:
+            self._is_list_empty = not await queue_changes(
+                self._catalog,
+                selectable_projects(self._unfiltered, self._scope),
+                self._is_mirrored,
+                now=self._now(),
+                recheck=self._limits.recheck,
+            )
+            if self._is_list_empty and self._scope.needs_list:
+                await self._require_list()
+        except (UpstreamUnavailable, UpstreamInvalid) as error:
+            if self._origin is not None:
+                self._origin.health.note_doubt(error)
+            raise
         self.round.planned = (await asyncio.to_thread(self._queue.counts))["due"]
+
+    async def _require_list(self) -> None:
+        """Raise UpstreamInvalid if upstream has a web page in place of its list of projects."""
+        if self._origin is not None and not await (await self._origin.client()).lists_projects():
+            raise UpstreamInvalid(f"{self._origin.url} lists no project, and may be a notice")
 
     def _is_mirrored(self, name: str) -> bool:
         return self._is_own(name) and self._scope.excludes(name) is None

@@ -92,7 +92,7 @@ class DirectUrls:
             asking.cancel()
 
     async def _is_unchanged(self, request: ToolRequest, known: Validators) -> bool:
-        with self._connections.health(request).noting():
+        with self._connections.health(request).noting(is_file=True):
             return await self._connections.client(request).is_unchanged(request.url, known)
 
     async def limit_caching(

@@ -1,0 +1,113 @@
+"""Finds out whether upstream refuses one project, or all of them.
+
+A 403, or a notice in place of a page, says nothing about the index as a whole. Object stores deny
+the names that they lack, and a company's index denies what it has banned. But an expired login or
+a maintenance looks just the same. So after such an answer, upstream is asked for pages that it has
+sent before, and for its list of projects. If it sends none of them, it does not work.
+
+The result is only shown, in the status and the metrics. No request is served differently for it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from itertools import islice
+from typing import TYPE_CHECKING
+
+from dpip.base.backoff import backoff
+from dpip.base.errors import DpipError
+from dpip.base.http.async_transport import is_for_stranger
+from dpip.cache.configured import LONGEST_BACKOFF
+from dpip.cache.stored_pages import stored_page
+from dpip.simple.answers import Stored
+from dpip.simple.repository import NoResponse, ProjectNotFound
+from dpip.simple.routing import DEFAULT_SOURCE
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from dpip.cache.configured import ConfiguredIndex
+    from dpip.cache.pages.nearest import NearestPages
+    from dpip.store.catalog.catalog import Catalog
+    from dpip.store.catalog.records import PageRecord
+
+KNOWN_PAGES = 2
+"""How many stored pages are requested. One of them may be the very project that is denied."""
+
+
+class CrossCheck:
+    """Sets `general_failure` in upstream's health. `first_delay` is in seconds."""
+
+    def __init__(
+        self,
+        upstream: ConfiguredIndex,
+        nearest: NearestPages,
+        catalog: Catalog,
+        *,
+        is_private: Callable[[str], bool],
+        first_delay: float,
+    ) -> None:
+        self._upstream = upstream
+        self._nearest = nearest
+        self._catalog = catalog
+        self._is_private = is_private
+        self._delay = partial(backoff, first=first_delay, longest=max(first_delay, LONGEST_BACKOFF))
+
+    async def watch(self) -> None:
+        """Check upstream after each doubtful answer, and again for as long as it does not work."""
+        health = self._upstream.health
+        # The doubtful request may have been a stranger's.
+        is_for_stranger.set(True)
+        failures = 0
+        while True:
+            if health.general_failure is None:
+                failures = 0
+                await health.has_doubt.wait()
+            health.has_doubt.clear()
+            health.general_failure = await self._check()
+            failures += 1
+            await asyncio.sleep(self._delay(failures))
+
+    async def _check(self) -> DpipError | None:
+        """Return the first error if upstream sends nothing that it should have."""
+        if self._nearest.is_index_replaced:
+            return None
+        errors: list[DpipError] = []
+        try:
+            for record in await asyncio.to_thread(self._known_pages):
+                if (error := await self._request_page(record)) is None:
+                    return None
+                errors.append(error)
+            if await (await self._upstream.client()).lists_projects():
+                return None
+        except DpipError as error:
+            errors.append(error)
+        return errors[0] if errors else self._upstream.health.doubt
+
+    async def _request_page(self, record: PageRecord) -> DpipError | None:
+        """Return the error for a page, if any. Raises NoResponse, which all others would get."""
+        client = await self._upstream.client()
+        validators = self._upstream.as_condition(record.validators)
+        try:
+            await client.fetch(record.name, validators, insist=False)
+        except ProjectNotFound:
+            return None
+        except NoResponse:
+            raise
+        except DpipError as error:
+            return error
+        return None
+
+    def _known_pages(self) -> list[PageRecord]:
+        """Return some pages that upstream itself has sent, so it learns no name. Blocks."""
+        root = self._upstream.root
+        names = (
+            name
+            for name, _, source in self._catalog.page_names()
+            if source == DEFAULT_SOURCE
+            and not self._is_private(name)
+            and stored_page(self._catalog, root, name, is_pypi=False) is not Stored.NO_PAGE
+        )
+        records = map(self._catalog.page_record, islice(names, KNOWN_PAGES))
+        return [record for record in records if record is not None]
