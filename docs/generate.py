@@ -23,7 +23,6 @@ from dpip import command_table, settings
 from dpip.base.errors import DpipError
 from dpip.base.units import format_limit
 from dpip.cli.command_tree import all_parsers
-from dpip.command_table import COMMANDS
 from dpip.features.guard.guarantees import GUARANTEES, Cell, Outcome, Way
 from dpip.projects import keys
 
@@ -96,7 +95,8 @@ def api_sections() -> list[str]:
 
 def commands() -> list[str]:
     """Return a row for each command."""
-    return [_row(f"`dpip {name}`", summary) for name, (_, summary) in sorted(COMMANDS.items())]
+    parsers = sorted(all_parsers(command_table).items())
+    return [_row(f"`dpip {name}`", parser.description or "") for name, parser in parsers]
 
 
 def option_sections() -> list[str]:
