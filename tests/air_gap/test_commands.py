@@ -177,22 +177,15 @@ def test_what_pip_has_taken_from_its_cache_installs_offline(world: AirGap, tool:
     laptop.run(f"rm -r ~/.cache/pip; dpip run -- {install}")
 
 
-def test_offline_there_is_no_warning_about_versions_that_uv_keeps_anyway(world: AirGap) -> None:
+def test_offline_a_warning_names_the_releases_that_the_index_has_newer(world: AirGap) -> None:
     laptop = with_a_newer_lamp(world)
     project = "[project]\nname = 'room'\nversion = '1'\nrequires-python = '>=3.11'\n"
     laptop.write({"pyproject.toml": f"{project}dependencies = ['lamp==1.0']\n"})
-    laptop.run("dpip run -- uv lock; dpip prefetch; dpip install desk; rm uv.lock")
+    laptop.run("dpip run -- uv lock; dpip prefetch; rm uv.lock")
     world.network.is_down = True
-    warning = "only stored releases were offered"
-    assert warning not in laptop.run("dpip run -- uv lock --refresh")
-    assert warning not in laptop.run("dpip run -- uv add --refresh 'lamp>=1' desk")
-    assert warning in laptop.run("dpip run -- uv lock --upgrade")
-    laptop.write({"script.py": "# /// script\n# dependencies = ['lamp']\n# ///\n"})
-    for outside in ("script.py", "--no-project --with lamp python -c pass"):
-        assert warning in laptop.run(f"rm -rf .venv; dpip run -- uv run --refresh {outside}")
-    assert warning in laptop.run("rm uv.lock; dpip run -- uv lock --refresh")
-    laptop.write({"uv.toml": "upgrade = true\n"})
-    assert warning in laptop.run("dpip run -- uv lock")
+    warning = "only stored releases were offered, and the newest were lamp 1.0 (the index has 2.0)"
+    assert warning in laptop.run("dpip run -- uv lock --refresh")
+    assert warning not in laptop.run("dpip run -- uv sync --refresh --locked")
 
 
 @pytest.mark.full
@@ -203,9 +196,6 @@ def test_what_uv_has_taken_from_its_cache_gets_a_warning_and_true_advice(world: 
     world.network.is_down = True
     warning = "only stored releases were offered, and the newest were lamp 1.0 (the index has 2.0)"
     assert warning in laptop.run("dpip run -- uv pip install --reinstall lamp")
-    laptop.write({"pins.txt": "Lamp == 1.0\n"})
-    for pinned in ("lamp==1.0", "-r pins.txt"):
-        assert warning not in laptop.run(f"dpip install --force-reinstall {pinned}")
     assert warning in laptop.run("dpip install --force-reinstall 'lamp==1.*'")
     said = laptop.run("dpip run -- sh install.sh", fails=True)
     assert warning in said

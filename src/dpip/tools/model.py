@@ -90,11 +90,6 @@ class Tool:
         """Return whether one of its commands may read the project and its lock file."""
         return bool(self.project_file)
 
-    def keeps_locked_versions(self, command: CommandLine) -> bool:
-        """Return whether only an option such as `--upgrade` makes a command prefer newer ones."""
-        del command
-        return False
-
     def lock_files(self, command: CommandLine) -> list[Path] | None:
         """Return all files into which one of its commands may write URLs; None if that is unknown.
 

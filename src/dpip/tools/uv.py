@@ -82,10 +82,6 @@ class _Uv(Tool):
         group = group_of(command.call.subcommand)
         return {"pip", "tool"}.isdisjoint([group] if group else command.call.operands)
 
-    def keeps_locked_versions(self, command: CommandLine) -> bool:
-        settings = settings_of_uv(command.argv, command.folder, command.environ)
-        return not (settings.value("upgrade") or settings.value("upgrade-package"))
-
     def lock_files(self, command: CommandLine) -> list[Path] | None:
         call, project = command.call, command.project
         if not call.is_certain:

@@ -227,3 +227,13 @@ def test_after_the_advice_a_package_can_be_added_offline(command: str, tmp_path:
         finally:
             machine.stop_node()
     machine.run("python -c 'import lamp, bulb'")
+
+
+def test_five_older_releases_are_named_and_all_if_verbose() -> None:
+    report = ProxyReport()
+    report.older_releases = {f"lamp{number} 1.0 (the index has 2.0)" for number in range(7)}
+    [line] = report.lines()
+    assert (line.count("lamp"), line.endswith("and 2 more; `-v` names all")) == (5, True)
+    report.is_verbose = True
+    [line] = report.lines()
+    assert (line.count("lamp"), "-v" in line) == (7, False)

@@ -15,6 +15,7 @@ from dpip.base.system.children import run
 from dpip.cli.as_root import in_own_directories
 from dpip.cli.verbosity import start_debug_log, verbosity_in
 from dpip.client.environments.target_environment import users_path
+from dpip.client.proxy.report import ProxyReport
 from dpip.client.run.tool_run import run_through_node
 from dpip.client.run.without_node import NO_NODE
 from dpip.tools import command_line
@@ -60,7 +61,9 @@ def run_raw(argv: Sequence[str], command_table: CommandTable) -> int:
         return run(arguments, os.environ)
     fallback = f"{arguments[0]} runs with its own settings"
     with in_own_directories(command_table):
-        return run_through_node(arguments, fallback, command_table, partial(_launch, command_table))
+        report, launch = ProxyReport(), partial(_launch, command_table)
+        report.is_verbose = verbosity_in(options) > 0
+        return run_through_node(arguments, fallback, command_table, launch, report=report)
 
 
 def _launch(command_table: CommandTable, argv: Sequence[str], session: NodeSession) -> int:

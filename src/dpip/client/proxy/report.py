@@ -24,16 +24,10 @@ import time
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Collection
-
     from dpip.base.git.sources import GitSource
 
 MAX_NAMED = 5
 """The most hosts or releases that one line names."""
-MAX_OLDER = 20
-"""The most releases that the line about `older_releases` names. Only those that are not pinned
-matter to the user, and a limit as low as MAX_NAMED would often cut them off.
-"""
 LONG_WAIT = 0.9
 """Seconds after which a request counts as unanswered. Tools' time-outs are usually far longer."""
 OWN_NODE = "the node"
@@ -114,6 +108,7 @@ class ProxyReport:
         """A line that says what a failed command could not get offline, and how to prefetch it."""
 
         # Facts that decide how the notes are worded.
+        self.is_verbose = False
         self.has_rules = False
         self.has_snapshots = False
         """Whether the node uses snapshots, whose purpose is to install without a network."""
@@ -139,19 +134,11 @@ class ProxyReport:
         for key, values in json.loads(notes).items():
             getattr(self, key).update(values)
 
-    def forget_older_releases_of(self, projects: Collection[str]) -> None:
-        """Drop the notes in `older_releases` about some projects, by their normalized names."""
-        notes = self.older_releases.copy()
-        self.older_releases = {note for note in notes if note.split()[0] not in projects}
-
     def lines(self, failure: str = "") -> list[str]:
         """Return a line for each kind of note. `failure` is why the command failed, if known."""
         lines = [f"{label}: {text}" for label, text in self._about_stored_pages()]
         if self.older_releases and not self.is_locked:
-            lines.append(
-                "warning: only stored releases were offered, and the newest were"
-                f" {_join(self.older_releases, MAX_OLDER)}"
-            )
+            lines.append(f"warning: {self._about_older_releases()}")
         if self.older_pages:
             lines.append(f"warning: {self._about_older_pages()}; `--no-node` takes the index's")
         lines += (f"warning: {text}" for text in self._about_skipped_indexes())
@@ -235,6 +222,13 @@ class ProxyReport:
                 f" what it had stored; {effect}. `dpip status` says why"
             )
         return [(label, text) for text in texts]
+
+    def _about_older_releases(self) -> str:
+        releases = self.older_releases
+        text = "only stored releases were offered, and the newest were"
+        if self.is_verbose or len(releases) <= MAX_NAMED:
+            return f"{text} {_join(releases, len(releases))}"
+        return f"{text} {_join(releases)}; `-v` names all"
 
     def _about_older_pages(self) -> str:
         return (

@@ -109,11 +109,7 @@ def run_through_node(
     report.is_locked = code == 0 and (
         _only_follows_lock(parsed) or _has_installed_lock(parsed, locks_before)
     )
-    if code == 0 and report.older_releases:
-        from dpip.client.run.fixed_versions import fixed_projects  # noqa: PLC0415 - rarely needed
-
-        locks_to_keep = {} if _is_upgrade(parsed) else locks_before or {}
-        report.forget_older_releases_of(fixed_projects(parsed, locks_to_keep))
+    report.is_verbose |= parsed.call.has("verbose")
     # These projects have files from a snapshot or another published index, for which the node makes
     # up URLs. They lead to a warning that a lock file may now work only through dpip.
     if report.followed_projects and not _may_have_written_urls(parsed, locks_before, report):
