@@ -137,6 +137,9 @@ def run_all(commands, machine, server):
             machine.run("uv venv -q --clear; env -u HTTPS_PROXY -u https_proxy uv sync --locked")
         elif "variables for uv" in label:
             append(machine.home / ".bashrc", text)
+        elif "dismiss" in label:
+            # In a new environment, the alarm would have ended by itself.
+            machine.run(text)
         elif text:
             if text.startswith("RUN"):
                 text = as_script(f"{dockerfile}\n{text}", machine.home / "image")

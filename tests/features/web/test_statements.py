@@ -322,7 +322,7 @@ def test_a_visitor_at_the_nodes_machine_is_told_to_ask_the_owner(running_node):
 
 def test_uv_projects_get_no_recipe_with_another_upstream_than_pypi(running_node):
     shown = page(running_node, "/")
-    assert ("uv.toml" in shown, "docs/manual/tools.md" in shown) == (False, True)
+    assert ("~/.config/uv/uv.toml" in shown, "docs/manual/tools.md" in shown) == (False, True)
 
 
 def test_the_chapters_that_pages_name_exist():

@@ -102,7 +102,8 @@ class Views:
         problems = health.get("problems", [])
         await core.index.upstream.prepare()
         values = {"problems": problems, **self._address(url, visitor)}
-        values["uv_files"] = await self.run(self._uv_recipe, url)
+        values["uv_files"] = await self.run(_uv_files, url, core.defaults.public_hosts)
+        values["is_upstream_pypi"] = await self.run(self._is_upstream_pypi)
         values["first_uv"] = FIRST_UV_TEXT
         as_member = self._team.as_member
         team = as_member.membership.describe() if as_member else None
@@ -134,11 +135,9 @@ class Views:
             }
         return "overview", values
 
-    def _uv_recipe(self, url: str) -> dict[str, str]:
-        """Return the files for uv if they are sure to work. It needs the paths of PyPI's files."""
-        files = _uv_files(url, self._core.defaults.public_hosts)
+    def _is_upstream_pypi(self) -> bool:
         upstream = self._core.index.upstream.root
-        return files if files and upstream and is_public_index(upstream) else {}
+        return bool(upstream) and is_public_index(upstream)
 
     async def uv_file(self, url: str, name: str) -> bytes:
         """Return one of the two files with which uv uses this node, for image builds."""
