@@ -19,7 +19,7 @@ def token(node: AnyNode, *flags: str) -> str:
     return made.stdout.strip()
 
 
-def upload(node: AnyNode, secret: str, archive: Archive) -> tuple[int, str]:
+def upload(node: AnyNode, secret: str, archive: Archive, *, timeout: float = 30) -> tuple[int, str]:
     """Upload a file; return the status and text of the answer."""
     fields = {":action": "file_upload", "sha256_digest": archive.sha256}
     head = "".join(
@@ -40,7 +40,7 @@ def upload(node: AnyNode, secret: str, archive: Archive) -> tuple[int, str]:
         },
     )
     try:
-        with urllib.request.urlopen(request, timeout=30) as response:
+        with urllib.request.urlopen(request, timeout=timeout) as response:
             return response.status, response.read().decode()
     except urllib.error.HTTPError as error:
         with error:

@@ -29,10 +29,21 @@ def postgres_program() -> Path:
 
 
 class Postgres:
-    def __init__(self, folder: Path, *, standby_of: Postgres | None = None) -> None:
-        self._program = postgres_program()
+    """`superuser` logs in with PASSWORD, by the method `auth`; md5 is the quickest one."""
+
+    def __init__(
+        self,
+        folder: Path,
+        *,
+        standby_of: Postgres | None = None,
+        program: Path | None = None,
+        superuser: str = "dpip",
+        auth: str = "md5",
+    ) -> None:
+        self.program = program or postgres_program()
+        self._superuser = superuser
         self._data = folder / "data"
-        self._port = free_port()
+        self.port = free_port()
         self._options: dict[str, Any] = {"cwd": folder, "stdout": subprocess.DEVNULL}
         (folder / "password").write_text(PASSWORD)
         if os.geteuid() == 0:  # PostgreSQL refuses to run as root.
@@ -40,9 +51,9 @@ class Postgres:
             for path in (folder, folder / "password"):
                 shutil.chown(path, "nobody")
         if standby_of is None:
-            initdb = [str(self._program.with_name("initdb")), "data", "--no-sync", "--no-locale"]
-            options = ["--encoding=utf8", "--username=dpip", "--pwfile=password", "--auth=md5"]
-            subprocess.run([*initdb, *options], check=True, **self._options)
+            initdb = [str(self.program.with_name("initdb")), "data", "--no-sync", "--no-locale"]
+            options = ["--encoding=utf8", "--pwfile=password", f"--auth={auth}"]
+            subprocess.run([*initdb, *options, "-U", superuser], check=True, **self._options)
         else:
             options = ["--pgdata=data", "--write-recovery-conf", "--no-sync", "--checkpoint=fast"]
             copy = client("pg_basebackup", standby_of.url("postgres"), *options)
@@ -51,9 +62,9 @@ class Postgres:
 
     def start(self) -> None:
         # The machine does not crash, so nothing is lost without fsync (-F).
-        command = [str(self._program), "-D", "data", "-F", "-k", "", "-h", "127.0.0.1"]
+        command = [str(self.program), "-D", "data", "-F", "-k", "", "-h", "127.0.0.1"]
         self._process = subprocess.Popen(
-            [*command, "-p", str(self._port)], stderr=subprocess.DEVNULL, **self._options
+            [*command, "-p", str(self.port)], stderr=subprocess.DEVNULL, **self._options
         )
         until(self._answers)
 
@@ -96,7 +107,7 @@ class Postgres:
         sql(self.url("postgres"), f"ALTER DATABASE {other_name} RENAME TO {name}")
 
     def url(self, name: str) -> str:
-        return f"postgresql://dpip:{PASSWORD}@127.0.0.1:{self._port}/{name}"
+        return f"postgresql://{self._superuser}:{PASSWORD}@127.0.0.1:{self.port}/{name}"
 
     def _answers(self) -> bool:
         assert self._process.poll() is None, "PostgreSQL has not started"
@@ -144,10 +155,11 @@ def restore_entries(url: str, path: Path, entries: list[str], *options: str) -> 
 
 
 @contextlib.contextmanager
-def postgres_server(*, standby_of: Postgres | None = None) -> Iterator[Postgres]:
+def postgres_server(**options: Any) -> Iterator[Postgres]:
+    """Run a server. The options are those of `Postgres`."""
     # Not below pytest's folder, which another user cannot enter.
     with tempfile.TemporaryDirectory(prefix="dpip-postgres-", dir="/tmp") as folder:
-        server = Postgres(Path(folder), standby_of=standby_of)
+        server = Postgres(Path(folder), **options)
         try:
             yield server
         finally:

@@ -22,6 +22,9 @@ if TYPE_CHECKING:
 
 MAX_IDLE = 4
 """Connections that stay open between transactions."""
+KEEPALIVE = 30
+"""Seconds after which an idle connection sends a packet. Cloud firewalls silently forget one that
+is quiet for some minutes, and Linux alone would wait two hours."""
 
 
 class Transaction:
@@ -70,6 +73,13 @@ def _with_placeholders(sql: str) -> bytes:
     return sql.replace("%", "%%").replace("?", "%s").encode()
 
 
+def _is_missing_privilege(error: Exception) -> bool:
+    # PostgreSQL finds "no schema to create in" if the user may use none. And an error while
+    # connecting comes without its code.
+    kinds = psycopg.errors.InsufficientPrivilege, psycopg.errors.InvalidSchemaName
+    return isinstance(error, kinds) or "permission denied for database" in str(error)
+
+
 def _parse_url(url: str) -> dict[str, Any]:
     try:
         return conninfo_to_dict(url)
@@ -114,6 +124,7 @@ class Connections:
         """Raises UsageError for an invalid URL. Does not use the network."""
         self._options = _parse_url(url)
         self._options.setdefault("application_name", "dpip")
+        self._options.setdefault("keepalives_idle", KEEPALIVE)
         self.timeout = timeout
         self._idle: list[psycopg.Connection[Any]] = []
 
@@ -188,6 +199,12 @@ class Connections:
         except (psycopg.DataError, psycopg.errors.ProgramLimitExceeded) as error:
             raise UsageError(f"the database cannot store this: {self._reason(error)}") from None
         except (psycopg.Error, TimeoutError, UnicodeError) as error:
+            if _is_missing_privilege(error):
+                raise DatabaseUnavailable(
+                    f"the user in database_url lacks a privilege: {self._reason(error)}",
+                    hint="make it the database's owner, with `ALTER DATABASE … OWNER TO …`; it"
+                    " also has to own dpip's tables, and to be allowed to use their schema",
+                ) from None
             message = f"the team's database is unavailable: {self._reason(error)}"
             raise DatabaseUnavailable(message, retry_after=1) from None
 

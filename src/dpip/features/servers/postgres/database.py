@@ -10,7 +10,7 @@ import sqlite3
 import tempfile
 import threading
 import time
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from math import inf
 from typing import IO, TYPE_CHECKING, Any, NamedTuple
 
@@ -112,6 +112,9 @@ class TeamDatabase:
         self._home = home
         self._cache = cache
         self._updating = threading.Lock()
+        self._writing = threading.Lock()
+        self._lock_failure: DatabaseUnavailable | None = None
+        """The last error with which a writer has failed to get the database's lock."""
         machine = socket.gethostname()
         self._server_id = f"{machine}/{secrets.token_hex(4)}"
         self._listed = ListedServer(machine, str(home.root), __version__, id=self._server_id)
@@ -169,7 +172,7 @@ class TeamDatabase:
         # Once before the lock too: after a restore, this needs a transaction of its own.
         with suppress(*tolerated):
             self.update_cache()
-        with self._locked() as transaction:
+        with self._locked_in_turn() as transaction:
             # So the caller reads the same from both, and nothing is written to a wrong database.
             with suppress(*tolerated):
                 self.update_cache()
@@ -178,6 +181,25 @@ class TeamDatabase:
         self.restore_detector.update_unless_down()
         time.sleep(LEASE)
         self._wait_for_servers(position)
+
+    @contextmanager
+    def _locked_in_turn(self) -> Iterator[Transaction]:
+        """Like `_locked`, but the threads of this process wait here, and not in the database.
+
+        There, each would hold a connection of PgBouncer's pool, and leave none for the writer that
+        has the lock, which needs a second one.
+        """
+        earlier_failure = self._lock_failure
+        with self._writing, ExitStack() as stack:
+            # Else each writer in the queue would wait for a time limit of its own.
+            if (failure := self._lock_failure) is not None and failure is not earlier_failure:
+                raise failure
+            try:
+                transaction = stack.enter_context(self._locked())
+            except DatabaseUnavailable as error:
+                self._lock_failure = error
+                raise
+            yield transaction
 
     @contextmanager
     def _locked(self) -> Iterator[Transaction]:

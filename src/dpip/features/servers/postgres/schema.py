@@ -25,13 +25,16 @@ _TRANSLATION = {
 
 # The trigger takes the lock too, so that a change by hand with psql also reaches the servers.
 # `dpip_copied_from` has a row if the database was filled from a server's cache of an earlier one.
+# `change_id` has no hyphens, which separate the parts of a marker's name (`markers.py`). Older
+# databases make it with MD5, which FIPS mode refuses.
 _BOOKKEEPING = """
 CREATE TABLE dpip_team (
   database_id TEXT PRIMARY KEY, team_id TEXT NOT NULL, created DOUBLE PRECISION NOT NULL,
   format BIGINT NOT NULL, bucket TEXT NOT NULL
 );
 CREATE TABLE dpip_changes (
-  change_number BIGSERIAL PRIMARY KEY, change_id TEXT NOT NULL DEFAULT md5(random()::text),
+  change_number BIGSERIAL PRIMARY KEY,
+  change_id TEXT NOT NULL DEFAULT replace(gen_random_uuid()::text, '-', ''),
   table_name TEXT NOT NULL, is_deletion BOOLEAN NOT NULL
 );
 CREATE TABLE dpip_copied_from (database_id TEXT PRIMARY KEY, change_number BIGINT NOT NULL);
