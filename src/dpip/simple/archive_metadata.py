@@ -376,6 +376,19 @@ def _metadata(path: Path, filename: str, version: str, *, is_wheel: bool) -> byt
             # Clients may be on any system.
             for windows in (False, True):
                 refuse_hostile(files, windows=windows)
+            _check_scripts(
+                wheel_install.read_text(files, f"{folders[0]}.dist-info/entry_points.txt")
+            )
     except wheel_install.BadWheel as error:
         raise InvalidArchive(str(error)) from None
     return metadata
+
+
+def _check_scripts(entry_points: str) -> None:
+    """Raise BadWheel for a script that PyPI would not accept, and uv would not install."""
+    for script in wheel_install.entry_points(entry_points, windows=False):
+        if not re.fullmatch(r"[\w.-]+", script):
+            raise wheel_install.BadWheel(
+                f"the name of its script {script[:200]!r} may have only letters, digits, dots,"
+                " hyphens and underscores"
+            )

@@ -195,6 +195,8 @@ class UserAgent(NamedTuple):
     """Whether it fails at a page with the status 424 or 503, and asks no other index."""
     hides_page_errors: bool = False
     """Whether it says nothing of a page with an error, but quotes an unknown Content-Type."""
+    publishes: bool = False
+    """Whether it reads a page only to see what it has uploaded, and asks no other index."""
 
 
 class CommandLine:

@@ -73,6 +73,7 @@ class _Uv(Tool):
             locks_all_files=effect.writes_urls,
             needs_files=effect.needs_files,
             builds=effect.builds,
+            publishes=subcommand == "publish",
             private_index_advice=advice_for(subcommand),
         )
 

@@ -64,6 +64,7 @@ def test_upload_is_listed_after_reopening(private: PrivatePackages, tmp_path: Pa
     assert file.core_metadata == {"sha256": hashlib.sha256(b"Name: tool\n").hexdigest()}
     assert page.versions == ("1",)
     assert private.attestations(file.filename) == "[]"
+    assert file.provenance is None, "PEP 740 allows only a complete HTTPS URL"
     assert private.projects() == ["tool"]
 
 

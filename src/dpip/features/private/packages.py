@@ -484,7 +484,7 @@ class PrivatePackages:
             return None
         rows = self._state.read(
             "SELECT filename, version, sha256, size, requires_python, length(metadata), is_wheel,"
-            " uploaded, yanked, length(attestations) FROM uploads WHERE project=? AND deleted=0"
+            " uploaded, yanked FROM uploads WHERE project=? AND deleted=0"
             " ORDER BY uploaded, filename",
             name,
         )
@@ -496,7 +496,7 @@ class PrivatePackages:
         return Project(name, tuple(self._file(row, known) for row in rows), versions)
 
     def _file(self, row: Sequence[Any], known: _MetadataHashes) -> File:
-        filename, _, sha256, size, requires_python, length, is_wheel, uploaded, yanked, proofs = row
+        filename, _, sha256, size, requires_python, length, is_wheel, uploaded, yanked = row
         core_metadata = None
         # An imported wheel may be too odd to be read, and then has no metadata.
         if is_wheel and length:
@@ -512,7 +512,6 @@ class PrivatePackages:
             upload_time=uploaded,
             yanked=yanked,
             core_metadata=core_metadata,
-            provenance=f"../../integrity/{filename}" if proofs else None,
             unreadable=bool(is_wheel and not length),
         )
 

@@ -76,7 +76,7 @@ class PrivateUploads:
             check_route(self._state, name)
             warning = "" if upload.is_named else await self._check_not_public(name)
         elif release_key(filename) in await self._of_upstream(name):
-            # Not FileExists, which `twine upload --skip-existing` takes for a success.
+            # Not FileExists, which `--skip-existing` of poetry and pdm takes for a success.
             raise UploadForbidden(
                 f"upstream has {filename}, and an upload never replaces its files",
                 hint="give yours a local version, such as 1.0+acme1",

@@ -22,7 +22,13 @@ from dpip.base.secrets.url_secrets import hide_urls
 from dpip.cache.outages import HostLost
 from dpip.ipc.relay_protocol import DO_NOT_RETRY, RELAY
 from dpip.node.access.access_control import is_proxied
-from dpip.simple.repository import CredentialsRequired, UpstreamUnavailable, status_of
+from dpip.node.index.private_index import NoPrivateFiles
+from dpip.simple.repository import (
+    CredentialsRequired,
+    ProjectNotFound,
+    UpstreamUnavailable,
+    status_of,
+)
 from dpip.simple.server import agent_of
 
 if TYPE_CHECKING:
@@ -138,6 +144,9 @@ def stopping_tool(error: DpipError, request: Request) -> DpipError:
     goes_on = agent.ignores_login_errors and request.method == "GET"
     if goes_on and isinstance(error, CredentialsRequired):
         return PoetryCredentialsRequired(error.message)
+    # Before the first release of a project, `uv publish` accepts no other refusal than a 404.
+    if agent.publishes and isinstance(error, NoPrivateFiles):
+        return ProjectNotFound(error.message)
     # pip and pdm go on to their next index after any error, and only their retries delay that.
     # Clients on other machines keep theirs too: a load balancer may have a server that is well.
     if agent.stops_at_page_errors and _is_from_this_machine(request):

@@ -5,7 +5,8 @@ that other packages need, and goes on to the public index after a 404. So privat
 each other, and public ones keep their URLs in the lock file.
 
 That makes a 404 a statement: "this name is public". It is never the answer for a private name,
-even one without files, nor to somebody who may not know which names are private.
+even one without files, nor to somebody who may not know which names are private. The one exception
+is for `uv publish`, which asks no other index (`node/access/error_answers.py`).
 """
 
 from __future__ import annotations

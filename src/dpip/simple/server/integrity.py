@@ -3,6 +3,9 @@
 `GET /integrity/<filename>` returns the provenance object of an uploaded file,
 `GET /integrity/<key>/<filename>` that of any other file, with the same key as under `/files/`.
 Attestations are not verified here; that is up to the client.
+
+No page links to the object of an upload. PEP 740 demands a complete HTTPS URL and a trusted
+publisher there, and tools that follow the link fail without them.
 """
 
 from __future__ import annotations
