@@ -195,7 +195,8 @@ def resolve(
         with open_resolver(given) as resolver:
             # Making the request takes time, in which the first pages can arrive.
             resolver.facts.prefetch(given.names())
-            outcome = resolver.solve(make_request(given), confirms_failure=True)
+            request = replace(make_request(given), skips_invalid_requirements=True)
+            outcome = resolver.solve(request, confirms_failure=True)
             if isinstance(outcome, Impossible):
                 why = outcome.explanation
                 reason = reason_of_node(why, resolver, given)

@@ -74,7 +74,8 @@ class Interpreter(NamedTuple):
     def supports(self, tag: str) -> bool:
         """Return whether it can use a wheel. Python versions are left to the lock's ranges."""
         pythons, abis, platforms = (part.split(".") for part in tag.split("-"))
-        is_abi3 = "abi3" in abis and self.abi.startswith("cp") and not self.abi.endswith("t")
+        stable_abi = "abi3t" if self.abi.endswith("t") else "abi3"  # PEP 803
+        is_abi3 = stable_abi in abis and self.abi.startswith("cp")
         is_pure = "none" in abis and any(each[:2] in {"py", self._short_name} for each in pythons)
         return (is_pure or is_abi3 or self.abi in abis) and any(
             self.platform.supports(PlatformTag.parse(each)) for each in platforms

@@ -6,9 +6,11 @@ https://docs.astral.sh/uv/reference/settings/#compile-bytecode
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.option_parser import END_OF_OPTIONS
+from dpip.base.system.venv_file import VENV, venv_in
 from dpip.tools.programs import program_at
 from dpip.tools.uv_merge import is_variable_on
 from dpip.tools.uv_settings import settings_of_call
@@ -16,7 +18,6 @@ from dpip.tools.uv_workspace import workspace_root
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
-    from pathlib import Path
 
     from dpip.tools.calls import Call
     from dpip.tools.model import CommandLine
@@ -73,7 +74,7 @@ def compile_request(command: CommandLine) -> CompileRequest | None:
     if call.subcommand == "sync":
         if (root := workspace_root(command.project)) is None:
             return None
-        environment = root / (environ.get("UV_PROJECT_ENVIRONMENT") or ".venv")
+        environment = Path(venv_in(root, environ.get("UV_PROJECT_ENVIRONMENT") or VENV))
         find_python += ["--system", *filter(None, [python])]
     else:
         # With any request, `uv python find` ignores .python-version, as `uv pip` does.

@@ -157,6 +157,16 @@ def test_uv_compiles_for_an_environment_that_it_has_replaced(user: Machine) -> N
 
 
 @pytest.mark.process
+@pytest.mark.full
+def test_a_venv_file_leads_to_the_environment(user: Machine) -> None:
+    (user.project / ".venv").rename(user.home / "elsewhere")
+    user.write({".venv": f"{user.home / 'elsewhere'}\n"})
+    done = user.dpip("run", "--", "uv", "sync", "--compile-bytecode")
+    assert (BY_DPIP in done.stderr, BY_UV in done.stderr) == (True, False)
+    assert list(user.home.glob("elsewhere/lib/*/site-packages/lamp/__pycache__/__init__.*"))
+
+
+@pytest.mark.process
 def test_no_code_of_a_wheel_runs_in_the_workers(user: Machine, index: FixtureIndex) -> None:
     mark = user.home / "has run"
     files = {"hook.pth": f"import os; os.mkdir({str(mark)!r})\n".encode(), "hook.py": b""}

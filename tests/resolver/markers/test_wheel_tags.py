@@ -18,6 +18,9 @@ from dpip.simple.names import wheel_name
          ("python_full_version >= '3.9' "
          "and implementation_name == 'cpython'"),
          "sys_platform == 'linux' and platform_machine == 'x86_64'"),
+        ("cp315-abi3t-win_amd64",
+         "python_full_version >= '3.15' and implementation_name == 'cpython'",
+         "sys_platform == 'win32' and platform_machine == 'AMD64'"),
         ("py3-none-macosx_11_0_arm64",
          "python_full_version >= '3.0'",
          "sys_platform == 'darwin' and platform_machine == 'arm64'"),

@@ -74,21 +74,42 @@ def test_malformed_requirement_does_not_discredit_metadata_files(
     index: FixtureIndex, capsys: pytest.CaptureFixture[str]
 ) -> None:
     argv = ["resolve", "--index-url", index.url]
-    assert main([*argv, "old0"]) == 0
-    warning = "old0 1.0 has an invalid requirement, so pip rejects it: 'lib (>=5.1.*)'"
-    assert warning in capsys.readouterr().err
+    assert main([*argv, "old0"]) == 1
+    assert "'lib (>=5.1.*)'" in capsys.readouterr().err
     assert main([*argv, f"old{len(REPAIRED)}"]) == 1
     said = capsys.readouterr().err
     assert f"old{len(REPAIRED)}-1.0-py3-none-any.whl" in said
     assert "'lib (>=5.1.x)'" in said
-    assert main([*argv, "old1"]) == 0
+    assert main([*argv, "lib"]) == 0
     assert all(not seen.path.endswith(".whl") for seen in index.requests)
+
+
+@pytest.mark.parametrize("options", [(), ("--universal",)])
+def test_such_a_release_is_skipped_unless_the_output_pins_it(
+    index: FixtureIndex,
+    tmp_path: Path,
+    capsys: pytest.CaptureFixture[str],
+    options: tuple[str, ...],
+) -> None:
+    index.add("lamp", wheel("lamp", "1.0"), wheel("lamp", "2.0", requires=["lib (>=5.1.*)"]))
+    out = tmp_path / "pins.txt"
+    argv = ["resolve", "--index-url", index.url, "-o", str(out), *options, "lamp"]
+    assert main(argv) == 0
+    assert pins(out.read_text()) == ["lamp==1.0"]
+    assert "lamp 2.0 was skipped" in capsys.readouterr().err
+    out.write_text(out.read_text().replace("lamp==1.0", "lamp==2.0"))
+    assert main(argv) == 0
+    assert pins(out.read_text()) == ["lamp==2.0", "lib==6.0"]
+    warning = "lamp 2.0 has an invalid requirement, so pip and uv reject it: 'lib (>=5.1.*)'"
+    assert warning in capsys.readouterr().err
+    assert main([*argv, "--upgrade-package", "lamp"]) == 0
+    assert pins(out.read_text()) == ["lamp==1.0"]
 
 
 @pytest.mark.full
 @pytest.mark.process
 def test_the_same_lines_are_read_as_by_an_older_uv(index: FixtureIndex, tmp_path: Path) -> None:
-    """uv 0.14 no longer repairs them."""
+    """uv 0.14 no longer repairs them, and dpip only for a pin that it keeps."""
     uv = str(programs.require("old-uv", "old-uv/bin/uv"))
     compile_ = [uv, "pip", "compile", "-q", "--no-config", "--no-header", "--no-annotate"]
     compile_ += ["--no-cache", "--python", sys.executable, "--index-url", index.url, "-"]
@@ -97,6 +118,7 @@ def test_the_same_lines_are_read_as_by_an_older_uv(index: FixtureIndex, tmp_path
             compile_, input=f"old{number}", capture_output=True, text=True, check=False
         )
         out = tmp_path / f"{number}.txt"
+        out.write_text(f"old{number}==1.0\n")
         argv = ["resolve", "-q", "--no-annotate", "--index-url", index.url, "-o", str(out)]
         assert main([*argv, f"old{number}"]) == (0 if theirs.returncode == 0 else 1), line
         if theirs.returncode == 0:

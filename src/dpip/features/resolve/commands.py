@@ -513,6 +513,7 @@ def _request(
         request,
         constraints=(*request.constraints, *limits),
         preferences=earlier.versions(),
+        skips_invalid_requirements=True,
         expected=before.expected(cache(partial(_may_be_asked_again, given))),
         all_files=args.generate_hashes or args.universal or args.format == "pylock",
         keeps_markers=args.no_strip_markers,

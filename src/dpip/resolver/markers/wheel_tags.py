@@ -27,7 +27,7 @@ _MACHINES = {
 
 def pythons(wheel: WheelName) -> Marker:
     """Return the marker for the Python versions that a wheel supports."""
-    stable = "abi3" in wheel.abis or "none" in wheel.abis
+    stable = not {"abi3", "abi3t", "none"}.isdisjoint(wheel.abis)
     return algebra.any_of(_python(tag, stable=stable) for tag in wheel.pythons)
 
 

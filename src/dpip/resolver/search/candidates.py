@@ -366,7 +366,15 @@ class Candidates:
         return error
 
     def _accept(self, number: int, record: Dependencies, file: CandidateFile) -> Unusable | None:
-        """Store a version's metadata if its Requires-Python admits the target."""
+        """Store a version's metadata if the request allows that, and it admits the target."""
+        is_locked = self.preferred >> number & 1
+        if record.repaired and self.request.skips_invalid_requirements and not is_locked:
+            detail = (
+                f"{file.filename} has a requirement that pip and uv reject: {record.repaired[0]}"
+            )
+            self.skipped[number] = UnavailableFact("invalid", detail)
+            reason = self._usable[number] = Unusable(self.name, "metadata", detail)
+            return reason
         # A page need not say which Pythons a file requires, and --find-links folders cannot.
         if not self._admits_python(record.requires_python):
             reason = Unusable(self.name, "python", record.requires_python)

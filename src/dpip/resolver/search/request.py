@@ -117,6 +117,8 @@ class ResolveRequest(msgspec.Struct, frozen=True):
     """Accept a yanked release that the user has not pinned, if no other release is left."""
     ignore_requires_python: bool = False
     """Also accept releases whose Requires-Python excludes the target."""
+    skips_invalid_requirements: bool = False
+    """Pass over a release whose requirements had to be repaired, unless it is in `preferences`."""
     no_dependencies: bool = False
     """Pin only what the user requires."""
     require_hashes: bool = False

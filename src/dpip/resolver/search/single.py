@@ -140,7 +140,8 @@ def warnings(
             reason = f": {pin.file.yanked}" if pin.file.yanked else ""
             messages.append(f"{pin.name} {pin.version} was yanked{reason}")
         messages += [
-            f"{pin.name} {pin.version} has an invalid requirement, so pip rejects it: {repaired}"
+            f"{pin.name} {pin.version} has an invalid requirement, so pip and uv reject it:"
+            f" {repaired}"
             for repaired in pin.record.repaired[:1]
         ]
         candidates = provider.finder.candidates(pin.name)

@@ -140,6 +140,7 @@ def test_file_rules() -> None:
         ("t-1-cp312-cp312-win32.whl", None, True),
         ("t-1-cp38-abi3-win32.whl", None, True),
         ("t-1-cp313-abi3-win32.whl", None, False),
+        ("t-1-cp311-abi3t-win32.whl", None, True),
         ("t-1.tar.gz", ">=3.13", False),
         ("t-1.tar.gz", ">=3.12.4", True),
         ("t-1.tar.gz", "senseless", True),

@@ -198,6 +198,6 @@ def _tag_fits(tag: Tag, major: int, minor: int) -> bool:
     if match is None or int(match[2]) != major:
         return False
     tagged = int(match[3]) if match[3] else 0
-    if match[1] == "py" or tag.abi == "abi3":
+    if match[1] == "py" or tag.abi in {"abi3", "abi3t"}:
         return tagged <= minor
     return tagged == minor
