@@ -36,6 +36,7 @@ from dpip.features.published.indexes import Subscription
 from dpip.features.published.own_index import publish
 from dpip.features.published.tree import FILE_LIST
 from dpip.features.snapshots import commands, importing
+from dpip.features.snapshots.updates import pin_of_file
 from dpip.ipfs import car, unixfs
 from dpip.ipfs.blockstore import Block, MemoryBlockstore
 from dpip.ipfs.cid import CID, DAG_PB
@@ -627,6 +628,28 @@ def test_a_cid_that_several_files_have_removes_none(
     assert main(["snapshot", "remove", str(later.root)]) == 0
     with pytest.raises(NotInStore):
         read(later.root, FILE_LIST)
+
+
+def test_remove_offers_no_private_file_that_another_snapshot_has(
+    use: Use, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    dropped = wheel("acme_old", "1.0")
+    export(tmp_path / "base.car", [LAMP], [SECRET, dropped])
+    export(tmp_path / "update.car", [LAMP, wheel("rug", "1.0")], [SECRET], tmp_path / "base.car")
+    for name in ("base.car", "update.car"):
+        use(tmp_path / name, "--include-private")
+    capsys.readouterr()
+    assert main(["snapshot", "remove", str(tmp_path / "base.car")]) == 0
+    assert f"stay: {dropped.filename}\nhint:" in capsys.readouterr().err
+
+    # An earlier dpip has not recorded the private files of its imports.
+    use(tmp_path / "base.car", "--include-private")
+    with Databases(settings.load().home) as databases:
+        pin = pin_of_file(tmp_path / "update.car")
+        databases.catalog.delete_mark(f"private files of {pin.name}").result()
+    capsys.readouterr()
+    assert main(["snapshot", "remove", str(tmp_path / "base.car")]) == 0
+    assert "private delete" not in capsys.readouterr().err
 
 
 def test_remove_says_what_goes_and_what_stays(

@@ -50,6 +50,17 @@ def vanished(name: str, filename: str, *, is_stored: bool = True, is_kept: bool 
     return Notice(NoticeKind.VANISHED, name, version, filename, short_line(message), hint)
 
 
+def vanished_upload(name: str, filename: str, *, is_stored: bool) -> Notice:
+    """Return the refusal of a recent upload that the team's server, or this node, has no more."""
+    message = f"the server no longer lists {filename}: it was deleted there, or lost in a restore"
+    hint = "if it was lost, upload it again"
+    if is_stored:
+        save = f"dpip store pin {filename} && dpip ipfs cat {filename} > {filename}"
+        hint += f"; to get this machine's copy, run `{save}`"
+    version = version_in(filename, name)
+    return Notice(NoticeKind.BLOCKED, name, version, filename, short_line(message), hint)
+
+
 def vanished_young(name: str, filename: str, *, is_stored: bool) -> Notice:
     """Return the refusal of a file that its index has deleted soon after its upload."""
     message = (

@@ -57,7 +57,7 @@ from dpip.features.snapshots.importing import (
     files_of,
     store_index,
 )
-from dpip.features.snapshots.removing import imported_files, remove_snapshot
+from dpip.features.snapshots.removing import imported_files, note_private_files, remove_snapshot
 from dpip.features.snapshots.showing import (
     compare_and_warn,
     public_files,
@@ -294,6 +294,7 @@ def _import(
                 filename=file.filename,
                 sha256=file.sha256,
             )
+        note_private_files(databases.catalog, pin, (each.file.filename for each in index.private))
         store_index(archives, databases.catalog, index, pin, storing.show)
         for each in (*index.public, *index.private):
             note_arrival(databases.catalog, each.file.project, each.file.sha256, str(index.root))

@@ -32,9 +32,13 @@ from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
     import argparse
-    from collections.abc import Collection, Sequence
+    from collections.abc import Collection, Iterable, Sequence
 
     from dpip.settings import Settings
+    from dpip.store.catalog.catalog import Catalog
+
+_PRIVATE_FILES = "private files of "
+"""How the keys of the catalog's marks begin that list the private files of an import."""
 
 
 def remove_snapshot(config: Settings, args: argparse.Namespace) -> None:
@@ -47,7 +51,7 @@ def remove_snapshot(config: Settings, args: argparse.Namespace) -> None:
     else:
         is_removed = _give_up_root(config, named)
     if is_removed:
-        _mention_private(config)
+        _mention_private(config, named)
     print_result({"root": str(named.cid), "removed": is_removed}, as_json=args.json)
 
 
@@ -121,12 +125,36 @@ def _mention_others(named: ContentPin, others: Sequence[ContentPin], *, is_remov
     )
 
 
-def _mention_private(config: Settings) -> None:
-    """Say that the private packages of imported files stay."""
+def _mention_private(config: Settings, removed: ContentPin) -> None:
+    """Say that private packages stay, and name those that no snapshot in use has."""
     with Databases(config.home) as databases:
         left = PrivatePackages(databases.state).uploaded_by(SNAPSHOT_UPLOADER)
-    if left:
+        needed = _private_files_in_use(config, databases.catalog, removed)
+    if left and needed is None:
+        sys.stderr.write("note: all private packages stay; another snapshot may need them\n")
+    elif unneeded := [filename for filename in left if filename not in (needed or ())]:
         sys.stderr.write(
-            f"note: the private packages of all snapshots stay: {short_list(left)}\n"
+            f"note: private packages that no snapshot in use has stay: {short_list(unneeded)}\n"
             "hint: remove one with `dpip private delete FILE`\n"
         )
+
+
+def note_private_files(catalog: Catalog, pin: ContentPin, filenames: Iterable[str]) -> None:
+    """Record the private files of an import. The home does not keep the pages that list them."""
+    catalog.set_mark(_PRIVATE_FILES + pin.name, "\n".join(filenames)).result()
+
+
+def _private_files_in_use(
+    config: Settings, catalog: Catalog, removed: ContentPin
+) -> set[str] | None:
+    """Return the private files of all snapshots in use; None if those of one are not recorded."""
+    imports, needed = imported_files(config), set[str]()
+    followed = {subscription.root for subscription in following.followed(config)}
+    # `config` is from before the removal.
+    if not set(filter(None, followed)) <= {str(pin.cid) for pin in (*imports, removed)}:
+        return None
+    for pin in imports:
+        if (filenames := catalog.get_mark(_PRIVATE_FILES + pin.name)) is None:
+            return None
+        needed.update(filenames.splitlines())
+    return needed

@@ -46,7 +46,7 @@ from dpip.node.relay.pages import is_anonymous
 from dpip.simple.answers import LOGIN_HINT, IndexAnswer, IndexResponse, Stored, judge
 from dpip.simple.page import Freshness, PageRequest
 from dpip.simple.repository import ProjectExcluded, ProjectNotFound
-from dpip.simple.routing import DEFAULT_SOURCE
+from dpip.simple.routing import DEFAULT_SOURCE, TEAM
 from dpip.store.catalog.file_records import OWN_INDEX, UNVERIFIED
 
 if TYPE_CHECKING:
@@ -264,7 +264,12 @@ class WatchService(Service):
         """Return `absence_of` a release on the index with a key, by all that the node has seen."""
         await self._core.pages.writes.finish(locked.name)
         catalog = self._core.stored.catalog.for_index(key)
-        return absence_of(locked, listed, await asyncio.to_thread(catalog.tombstones, locked.name))
+        found = absence_of(locked, listed, await asyncio.to_thread(catalog.tombstones, locked.name))
+        is_teams = key == OWN_INDEX and self._core.index.routes().source_of(locked.name) == TEAM
+        if is_teams and found["kind"] == "deleted":
+            found["reason"] = "somebody did that on the team's server, or a restore has lost it"
+            found["hint"] = "if it was lost, upload it again; otherwise use another release"
+        return found
 
     def _is_fresh(self, key: str, record: PageRecord, this: _Round) -> bool:
         """Return whether a page is within `page_max_age`, or the longer time of its index."""

@@ -33,7 +33,7 @@ from dpip.node.index.unlisted_files import UnlistedFiles
 from dpip.node.index.young_files import YoungFiles
 from dpip.simple.page import Freshness, PageRequest
 from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
-from dpip.simple.routing import DEFAULT_SOURCE, routed_entries
+from dpip.simple.routing import DEFAULT_SOURCE, routed_entries, uploads_of
 from dpip.simple.server import PageWorkers, RenderedPages
 from dpip.store.catalog.file_records import OWN_INDEX
 
@@ -188,15 +188,17 @@ class Pages:
     async def confirm_if_young(
         self, name: str, filename: str, *, is_metadata: bool = False
     ) -> None:
-        """Have the source of a public project confirm its page, before a young file is sent.
+        """Have the source of a project confirm its page, before a young file is sent.
 
-        A metadata file waits for that only if it would be refused.
+        A metadata file, or a private one, waits for that only if it would be refused.
         """
-        if self._index.is_private(name):
-            return
+        if self.young.has_vanished(uploads_of(name), filename):
+            name = uploads_of(name)
         if self.young.has_vanished(name, filename):
             freshness = Freshness.RELOADED
-        elif not is_metadata and await self.young.is_young(name, filename):
+        elif is_metadata or self._index.is_private(name):
+            return
+        elif await self.young.is_young(name, filename):
             freshness = Freshness.CONFIRMED
         else:
             return

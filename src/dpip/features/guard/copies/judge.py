@@ -114,11 +114,12 @@ class RulesJudge:
             self._wait_for(self._fetch_public_pages(urls, Freshness.CONFIRMED))
             blocked_hashes = self._blocked_hashes()
 
-        block_checks = [self._judge_blocks(copy, blocked_hashes.projects) for copy in copies]
-        blocked = [judgement for judgement in block_checks if judgement]
         # No index lists what the user has built from a local folder.
-        downloaded = [copy for copy in copies if not copy.may_be_own_build]
-        return blocked + self._judge_sources(downloaded)
+        unlisted = self._judge_sources([copy for copy in copies if not copy.may_be_own_build])
+        # What its source has just deleted or lost is no stranger's. It counts as blocked.
+        foreign = [found for found in unlisted if not self._judge_young_deletion(found.copy)]
+        block_checks = [self._judge_blocks(copy, blocked_hashes.projects) for copy in copies]
+        return [judgement for judgement in block_checks if judgement] + foreign
 
     def examine(
         self, copies: Sequence[Copy], seen_at: Mapping[str, str], *, are_new: bool

@@ -54,6 +54,7 @@ from dpip.home import Home
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import project_from_filename, version_in
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, project_of, uploads_of
+from dpip.store.archives.owner_files import is_private_archive
 from dpip.store.catalog import deletions
 from dpip.store.catalog.digest_paths import DIGEST_KEY
 from dpip.store.catalog.file_records import BY_URL, OWN_INDEX
@@ -459,7 +460,13 @@ class Guard:
 
     def young_deletion(self, key: str) -> Notice | None:
         """Return the refusal of a file that has left its index soon after its upload."""
-        return young_deletion(self.policy.settings.home, self.catalog, key)
+        home = self.policy.settings.home
+        if (file := young_deletion(home, self.catalog, key)) is None:
+            return None
+        # The name alone is not enough: it may have been public when this file vanished.
+        is_upload = self.source_of(file.project) in _NO_INDEX and is_private_archive(home, file.key)
+        refusal = alarms.vanished_upload if is_upload else alarms.vanished_young
+        return refusal(file.project, file.filename, is_stored=self.catalog.is_stored(file.key))
 
     def _unless_deleted_young(self, notice: Notice | None, key: str) -> Notice | None:
         # A block comes first, because no pin would end it.

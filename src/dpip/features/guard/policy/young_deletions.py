@@ -13,7 +13,6 @@ import threading
 from typing import TYPE_CHECKING
 
 from dpip.base.errors import DpipError
-from dpip.features.guard import alarms
 from dpip.home import Home
 from dpip.ipfs.disk import Archives, DiskBlockstore
 from dpip.node.index.deleted_files import is_pinned
@@ -25,13 +24,12 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
     from pathlib import Path
 
-    from dpip.features.guard.rules import Notice
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.file_records import FileRecord
 
 
-def young_deletion(home: Path, catalog: Catalog, key: str) -> Notice | None:
-    """Return why a file is withheld. `catalog` is that of the index that is asked for it."""
+def young_deletion(home: Path, catalog: Catalog, key: str) -> FileRecord | None:
+    """Return a file if it is withheld. `catalog` is that of the index that is asked for it."""
     # A catalog that is damaged must not keep a client from a file that its host would send.
     with contextlib.suppress(DpipError):
         hashes = catalog.young_deleted().hashes
@@ -39,8 +37,7 @@ def young_deletion(home: Path, catalog: Catalog, key: str) -> Notice | None:
             return None
         for file, deleted_at in deletions.deleted_young(catalog, sha256):
             if not _is_still_offered(catalog, file, deleted_at) and not _is_pinned(home, file):
-                is_stored = catalog.is_stored(sha256)
-                return alarms.vanished_young(file.project, file.filename, is_stored=is_stored)
+                return file
     return None
 
 
