@@ -8,12 +8,16 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from tests.at_once.commands import DISTURBING, LARGE, LONG, SMALL, Command
 from tests.features.snapshots.exporting import export
+from tests.lib.nodes import dpip
 from tests.lib.waiting import until
 
+from dpip.__main__ import main
+from dpip.features.published import publish
 from dpip.features.snapshots.importing import store_index
 from dpip.features.snapshots.showing import verified_file
 from dpip.features.snapshots.updates import pin_of_file
 from dpip.home import Home
+from dpip.ipfs.disk.leaves import ArchiveBlockstore
 from dpip.store.archives.content_store import opened
 from dpip.store.databases import Databases
 
@@ -158,3 +162,48 @@ def test_an_import_keeps_the_files_that_it_has_stored_so_far(user, tmp_path):
                 lambda *_: DISTURBING["gc"].run(user, car),
             )
         assert all(archives.named(file.filename) for file in (SMALL, LARGE))
+
+
+def test_a_publication_keeps_the_files_that_it_has_listed(user, monkeypatch):
+    user.dpip("download", "-d", "wheels", "-r", "requirements.txt")
+    user.stop_node()
+    write_project = publish.write_project
+
+    def write_after_gc(blocks, project, files):
+        if project.name == "desk":
+            assert DISTURBING["gc"].run(user, user.project).returncode == 0
+        return write_project(blocks, project, files)
+
+    monkeypatch.setattr(publish, "write_project", write_after_gc)
+    done = dpip("index", "publish", DPIP_HOME=str(user.data))
+    assert done.returncode == 0, done.stderr
+    assert DISTURBING["gc"].run(user, user.project).returncode == 0
+    with opened(user.data) as archives:
+        assert archives.has(LARGE.sha256)
+    assert not user.json("store", "verify")["findings"]
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("command", ["cat NAME", "cat CID", "car export CID -o OUT"])
+def test_a_reader_of_ipfs_content_keeps_the_archive(user, monkeypatch, tmp_path, command):
+    user.dpip("download", "-d", "wheels", "desk")
+    user.stop_node()
+    with opened(user.data) as archives:
+        cid = archives.standard_cid(archives.add(LARGE.sha256, split=False))
+    get, collections = ArchiveBlockstore.get, []
+
+    def get_before_gc(store, wanted):
+        block = get(store, wanted)
+        if len(block) > 2**16 and not collections:
+            collections.append(DISTURBING["gc"].run(user, user.project).returncode)
+        return block
+
+    monkeypatch.setattr(ArchiveBlockstore, "get", get_before_gc)
+    words = {"NAME": LARGE.filename, "CID": str(cid), "OUT": str(tmp_path / "out.car")}
+    argv = [words.get(word, word) for word in command.split()]
+    monkeypatch.setenv("DPIP_HOME", str(user.data))
+    with (tmp_path / "stdout").open("w") as stdout, contextlib.redirect_stdout(stdout):
+        assert main(["ipfs", *argv]) == 0
+    assert collections == [0]
+    result = tmp_path / ("out.car" if "OUT" in command else "stdout")
+    assert result.stat().st_size >= len(LARGE.content)

@@ -62,3 +62,14 @@ def test_a_suspended_deletion_is_reported_and_holds_nobody_up_for_good(tmp_path,
     monkeypatch.setenv("DPIP_TIMEOUTS", "claims_lock=0")
     with Claims(tmp_path).deleting("lamp-1.0.zip"), pytest.raises(StoreBusy, match="deleting"):
         FileClaim(tmp_path).__enter__()
+
+
+def test_a_released_claim_can_take_other_files(tmp_path):
+    claims = Claims(tmp_path)
+    with FileClaim(tmp_path) as claim:
+        claim.add(["lamp-1.0.zip"])
+        assert not may_delete(claims, "lamp-1.0.zip")
+        claim.release()
+        assert may_delete(claims, "lamp-1.0.zip")
+        claim.add(["lamp-1.0.zip", "desk-1.0.zip"])
+        assert claims.names() == {"lamp-1.0.zip", "desk-1.0.zip"}

@@ -56,6 +56,12 @@ class FileClaim(contextlib.ExitStack):
             ):
                 file.writelines(f"{name}\n" for name in new)
 
+    def release(self) -> None:
+        """Give up the files that were claimed so far, such as after pinning them."""
+        self._names = set()
+        with _excluding_others(self._folder), contextlib.suppress(OSError):
+            self.path.with_suffix(_NAMES).unlink()
+
 
 class Claims:
     """The claims in a folder, for whoever deletes files. The caller's `own` does not count.
@@ -66,13 +72,18 @@ class Claims:
     def __init__(self, folder: Path | None, own: FileClaim | None = None) -> None:
         self._folder = folder
         self._own = own
-        self._read: dict[Path, tuple[int, set[str]]] = {}
-        """The size and the names of each list, which only grows."""
+        self._read: dict[Path, tuple[object, set[str]]] = {}
+        """The version and the names of each list."""
 
     def add(self, filenames: Iterable[str]) -> None:
-        """Add files to the caller's own claim."""
-        assert self._own is not None, "only a command claims files"
-        self._own.add(filenames)
+        """Add files to the caller's own claim, if it has one: a node has none."""
+        if self._own is not None:
+            self._own.add(filenames)
+
+    def release(self) -> None:
+        """Empty the caller's own claim."""
+        if self._own is not None:
+            self._own.release()
 
     @contextlib.contextmanager
     def deleting(self, filename: str) -> Iterator[bool]:
@@ -104,9 +115,10 @@ class Claims:
     def _names_of(self, claim: Path) -> set[str]:
         path = claim.with_suffix(_NAMES)
         try:
-            size = path.stat().st_size
-            if path not in self._read or self._read[path][0] != size:
-                self._read[path] = size, set(path.read_text("utf-8", "replace").splitlines())
+            status = path.stat()
+            version = status.st_size, status.st_mtime_ns
+            if path not in self._read or self._read[path][0] != version:
+                self._read[path] = version, set(path.read_text("utf-8", "replace").splitlines())
         except FileNotFoundError:
             return set()
         return self._read[path][1]

@@ -129,6 +129,8 @@ def publish(
 
     def pin(root: CID) -> None:
         archives.pins.add(root, PUBLISHED + name + UNFINISHED)
+        # The pin holds the files now, and a mirror has too many for one claim.
+        archives.claims.release()
 
     with (
         Databases(settings.home) as databases,

@@ -359,6 +359,7 @@ def _published_files(
     split: bool,
 ) -> dict[str, PublishedFile]:
     files: dict[str, PublishedFile] = {}
+    archives.claims.add(file.filename for file in project.files)
     for file in project.files:
         archive = _archive(file.sha256, file.filename, catalog, archives, split=split)
         # In this order, because a private file is marked before it is stored.

@@ -89,11 +89,14 @@ class ArchiveBlockstore(WritableBlockstore):
         if cid.hash_code != SHA2_256:
             return []
         rows = self._store.index.read(
-            "SELECT archives.sha256, leaves.at, leaves.size FROM leaves JOIN archives"
-            " ON archives.id = leaves.archive WHERE leaves.hash = ? ORDER BY archives.id",
+            "SELECT archives.sha256, leaves.at, leaves.size, archives.filename"
+            " FROM leaves JOIN archives ON archives.id = leaves.archive"
+            " WHERE leaves.hash = ? ORDER BY archives.id",
             leaf_key(cid),
         )
-        return [(sha256.hex(), at, size) for sha256, at, size in rows]
+        # A command that has read one leaf will need the others.
+        self.archives.claims.add(filename for *_, filename in rows)
+        return [(sha256.hex(), at, size) for sha256, at, size, _ in rows]
 
 
 class RestrictedBlockstore(ArchiveBlockstore, ABC):

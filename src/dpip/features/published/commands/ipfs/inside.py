@@ -11,15 +11,16 @@ from typing import TYPE_CHECKING
 
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
 from dpip.cli.text import printable
-from dpip.features.published.commands.ipfs.output import home_settings, print_value, resolve_path
+from dpip.features.published.commands.ipfs.output import print_value, resolve_path
 from dpip.features.published.following.reading import split_gateways
 from dpip.ipfs import DAG_PB, RAW, recipes, unixfs
-from dpip.store.archives.content_store import NotInStore, opened
+from dpip.store.archives.content_store import NotInStore
 
 if TYPE_CHECKING:
     import argparse
 
     from dpip.ipfs import CID, Blockstore
+    from dpip.ipfs.disk import Archives
 
     Place = tuple[CID, str]
     """An archive, and a path in it."""
@@ -30,10 +31,10 @@ def is_by_name(path: str) -> bool:
     return path.partition("/")[0].endswith(ARCHIVE_SUFFIXES)
 
 
-def by_name(path: str) -> Place:
+def by_name(archives: Archives, path: str) -> Place:
     """Return where such a path leads. Raises NotInStore."""
     filename, _, member = path.partition("/")
-    return _stored(filename), member
+    return _stored(archives, filename), member
 
 
 def find(store: Blockstore, path: str) -> Place | None:
@@ -55,13 +56,13 @@ def find(store: Blockstore, path: str) -> Place | None:
     return None
 
 
-def _stored(filename: str) -> CID:
-    with opened(home_settings().home) as archives:
-        if archive := archives.named(filename):
-            return archive.root
-        for file in archives.new():
-            if file.filename == filename:
-                return archives.add(file.sha256).root
+def _stored(archives: Archives, filename: str) -> CID:
+    archives.claims.add([filename])
+    if archive := archives.named(filename):
+        return archive.root
+    for file in archives.new():
+        if file.filename == filename:
+            return archives.add(file.sha256).root
     raise NotInStore(f"no file {filename!r} is stored")
 
 

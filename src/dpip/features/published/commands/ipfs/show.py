@@ -58,7 +58,7 @@ def _cat_stored(path: str) -> None:
     """Write a stored archive, or a file in it. The owner has named it, so it may be private."""
     settings = home_settings()
     with ipfs_content.opened(settings) as store, Databases(settings.home) as databases:
-        root, member = inside.by_name(path)
+        root, member = inside.by_name(store.archives, path)
         # Without a slash, the name stands for the archive itself.
         if "/" in path:
             pieces = recipes.read_file(store, root, member)
@@ -74,7 +74,7 @@ def ls(args: argparse.Namespace) -> None:
     """List a directory: CID, size of everything below, name. Chunks of a file have no name."""
     if inside.is_by_name(args.path):
         with ipfs_content.opened(home_settings()) as stored:
-            inside.ls(args, stored, inside.by_name(args.path))
+            inside.ls(args, stored, inside.by_name(stored.archives, args.path))
         return
     with reading.opened(home_settings(), args.path) as store:
         if place := inside.find(store, args.path):
