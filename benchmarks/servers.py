@@ -1,8 +1,10 @@
-"""The servers that are compared: a node, nginx, proxpi; each one worker, on a free port."""
+"""The servers that are compared: a node, nginx, proxpi, devpi and pypiron, each on a free port."""
 
 from __future__ import annotations
 
+import base64
 import contextlib
+import json
 import os
 import signal
 import socket
@@ -88,22 +90,60 @@ def proxpi(gunicorn: Path, upstream: str, folder: Path) -> Iterator[str]:
 
 
 @contextlib.contextmanager
+def devpi(program: Path, upstream: str, folder: Path) -> Iterator[tuple[str, int]]:
+    """Run devpi as a mirror of an index; yields the URL of its own index, and its process ID."""
+    folder.mkdir()
+    port, data = free_port(), ("--serverdir", str(folder / "data"))
+    init = [str(program.with_name("devpi-init")), *data, "--no-root-pypi"]
+    subprocess.run(init, check=True, capture_output=True)
+    options = f"--host 127.0.0.1 --port {port} --enable-core-metadata --connection-limit 1000"
+    with _process([str(program), *data, *options.split()], folder / "log") as pid:
+        url = f"http://127.0.0.1:{port}"
+        _wait_for(f"{url}/+api")
+        mirror = {"type": "mirror", "mirror_url": upstream, "mirror_provides_core_metadata": True}
+        headers = {
+            "Accept": "application/json",
+            "Content-Type": "application/json",
+            "Authorization": f"Basic {base64.b64encode(b'root:').decode()}",
+        }
+        body = json.dumps(mirror).encode()
+        creation = urllib.request.Request(f"{url}/root/mirror", body, headers, method="PUT")
+        urllib.request.urlopen(creation, timeout=60).close()
+        yield f"{url}/root/mirror/+simple/", pid
+
+
+@contextlib.contextmanager
+def pypiron(program: Path, upstream: str, folder: Path) -> Iterator[tuple[str, int]]:
+    """Run pypiron without its rules; yields the URL of its own index, and its process ID."""
+    folder.mkdir()
+    address = f"127.0.0.1:{free_port()}"
+    command = [str(program), "serve", "--bind-addr", address, "--data-dir", str(folder / "data")]
+    command += ["--proxy-upstream", upstream.removesuffix("/simple/"), "--allow-insecure-upstream"]
+    command += ["--proxy-allow-host", "127.0.0.1", "--exclude-newer", ""]
+    # By default it would download a malware feed, and ask a cloud's metadata service for a region.
+    command += ["--advisory-feed", "", "--malware-probe-secs", "0", "--node-region", "local"]
+    with _process(command, folder / "log") as pid:
+        _wait_for(f"http://{address}/health")
+        yield f"http://{address}/simple/", pid
+
+
+@contextlib.contextmanager
 def _process(
     command: Sequence[str], log: Path, more: dict[str, str] | None = None
-) -> Iterator[None]:
+) -> Iterator[int]:
     with log.open("wb") as out:
         process = subprocess.Popen(
             command, stdout=out, stderr=out, env={**os.environ, **(more or {})}
         )
     try:
-        yield
+        yield process.pid
     finally:
         process.terminate()
         process.wait(20)
 
 
 def _wait_for(url: str) -> None:
-    for _ in range(200):
+    for _ in range(1200):
         try:
             with urllib.request.urlopen(url, timeout=5):
                 return
