@@ -13,9 +13,11 @@ from tests.cache.fakes import BASE, FakeIndex
 from tests.cache.files.downloading import DATA, NAME, SHA256, collect, listed, receive, wait_idle
 from tests.cache.homes import Mirror
 from tests.lib.stand_ins import raising
+from tests.lib.timeouts import skip_time
 from tests.lib.wheels import zip_bytes
 
 from dpip.base.errors import DiskFull
+from dpip.base.handlers.responses import closing
 from dpip.cache.files import downloads, partial_download
 from dpip.cache.files.partial_download import Editions
 from dpip.home import from_os
@@ -37,6 +39,36 @@ def test_concurrent_readers_share_one_transfer(mirror: Mirror) -> None:
 
     asyncio.run(story())
     assert mirror.index.asked[BASE + NAME] == 1
+
+
+@pytest.mark.parametrize("comes_back", [False, True], ids=["not reading yet", "while it stops"])
+def test_a_download_is_not_stopped_under_a_request(
+    mirror: Mirror, monkeypatch: pytest.MonkeyPatch, *, comes_back: bool
+) -> None:
+    monkeypatch.setattr(downloads, "MAX_WITH_ABANDONED", 0)
+
+    async def story() -> None:
+        files = await listed(mirror)
+        mirror.index.gate = gate = asyncio.Event()
+        opened = await files.open(SHA256, NAME)
+        assert isinstance(opened, ArrivingFile)
+        [task] = mirror.downloader._receiving.values()
+        if comes_back:
+            async with closing(opened.chunks):
+                await anext(opened.chunks)
+        skip_time(2 * downloads.ABANDONED_AFTER)
+        for _ in range(3):
+            if not task.cancelling():
+                await asyncio.sleep(0)
+        assert task.cancelling() == comes_back
+        assert not task.done()
+        gate.set()
+        if comes_back:
+            assert await receive(files) == DATA
+        else:
+            assert b"".join([chunk async for chunk in opened.chunks]) == DATA
+
+    asyncio.run(story())
 
 
 def test_clients_do_not_wait_for_a_slow_store(

@@ -77,7 +77,7 @@ MAX_ATTEMPTS = 3
 MAX_WITH_ABANDONED = 8
 """Downloads that may run before abandoned ones are stopped. It is far below `FILE_REQUESTS`."""
 ABANDONED_AFTER = 0.5
-"""Seconds without a client. One that is between waiting and reading is not counted for a moment."""
+"""Seconds without a client. One that has timed out asks again within that time."""
 STORING_THREADS = 16
 """Threads that wait for the disk or a bucket. A disk commits simultaneous syncs together."""
 MAX_FOLLOW_UP_DELAY = 5.0
@@ -295,6 +295,7 @@ class Downloader:
         ]
         for download in sorted(abandoned, key=lambda each: each.written):
             if len(self._receiving) > MAX_WITH_ABANDONED:
+                download.is_abandoned = True
                 self._receiving[download].cancel()
                 self._end_receiving(download)
 
@@ -323,8 +324,7 @@ class Downloader:
             self._report_failure(record, download, error)
             download.finish(error)
         except asyncio.CancelledError:
-            # The node is stopping, or the download was abandoned. A client that has come since gets
-            # an error after which installers try again.
+            # The node is stopping, or the download was abandoned. Installers try again after this.
             stopped = f"fetching {record.filename} was stopped"
             download.finish(UpstreamUnavailable(stopped, retry_after=0))
             raise

@@ -267,7 +267,7 @@ class Files:
             self.catalog.failures.note("file", DiskFull("no room on the disk"))
             return await self._stream_unstored(record, "no room on the disk", needs_hash=needs_hash)
         try:
-            download = self._fetch(record)
+            download = await self._fetch(record)
             if self._downloader.is_about_to_store(key):
                 # Only since the check above. This client may go on to look for it in the store.
                 await self.wait_for_storing()
@@ -278,7 +278,10 @@ class Files:
                 raise
             return await self._stream_unstored(record, error.message, needs_hash=needs_hash)
         if stored is None:
-            return ArrivingFile(download.chunks(), download.size, key, download.edition)
+            chunks = download.chunks()
+            # On a busy node, seconds may pass until the response reads its first bytes.
+            await anext(chunks)
+            return ArrivingFile(chunks, download.size, key, download.edition)
         # It has arrived within the first moment, as most small files do, and is verified.
         return self._edition(key, stored)
 
@@ -445,7 +448,10 @@ class Files:
 
     async def rebuild_or_download(self, record: FileRecord) -> StoredArchive:
         """Return a file that is not stored whole, once it is complete."""
-        return await self._rebuild(record) or await self._fetch(record).wait_finished()
+        if (made := await self._rebuild(record)) is not None:
+            return made
+        download = await self._fetch(record)
+        return await download.wait_finished()
 
     async def _rebuild(self, record: FileRecord) -> StoredArchive | None:
         """Return an archive that is made from its recipe; None if it has to be downloaded."""
@@ -463,15 +469,21 @@ class Files:
             return None
         return archive
 
-    def _fetch(self, record: FileRecord) -> PartialDownload:
-        return self._downloader.fetch(
-            record,
-            origin=self.fetcher_of(record.project),
-            shareable=self._options.asks_peers,
-            waiter=self._options.waiter,
-            reason=self._options.reason,
-            is_for_stranger=self._options.is_for_stranger,
-        )
+    async def _fetch(self, record: FileRecord) -> PartialDownload:
+        """Return the download of a file. One that is just being stopped is followed by another."""
+        while True:
+            download = self._downloader.fetch(
+                record,
+                origin=self.fetcher_of(record.project),
+                shareable=self._options.asks_peers,
+                waiter=self._options.waiter,
+                reason=self._options.reason,
+                is_for_stranger=self._options.is_for_stranger,
+            )
+            if not download.is_abandoned:
+                return download
+            with contextlib.suppress(DpipError):
+                await download.wait_finished()
 
     def find_record(self, key: str, filename: str) -> FileRecord | None:
         """Return what a page says about a file; None if none lists it."""

@@ -60,6 +60,8 @@ class PartialDownload:
         self._on_unwanted = on_unwanted
         self.clients = 0
         """How many wait for the file, or are reading it."""
+        self.is_abandoned = False
+        """Whether it is being stopped, because it had no client."""
         self.size: int | None = None
         self.written = 0
         """The bytes at the start of the file that come from trusted sources."""
@@ -168,9 +170,13 @@ class PartialDownload:
         return self._outcome
 
     async def chunks(self) -> AsyncIterator[bytes]:
-        """Yield the file from its first byte; ends only if the file is complete and verified."""
+        """Yield the file from its first byte; ends only if the file is complete and verified.
+
+        The first chunk is empty. Whoever has taken it counts as a client until this is closed.
+        """
         position, file = 0, None
         with self._as_client(), contextlib.ExitStack() as opened:
+            yield b""
             # A released file is right, even if storing it has failed since, as on a full disk.
             while self.is_released or not isinstance(self._outcome, DpipError):
                 changed = self._changed
