@@ -34,7 +34,7 @@ from dpip.simple.model import File, Project
 from dpip.simple.page import Page, PageRequest
 from dpip.simple.server import PageWorkers, RenderedPages
 from dpip.simple.server.page_responses import ENTRIES_AT_ONCE, LISTS_PER_CLIENT
-from dpip.simple.server.page_workers import LARGE_PAGE
+from dpip.simple.server.page_workers import HUGE_PAGE, HUGE_PAGES, LARGE_PAGE
 from dpip.store.catalog.page_values import StoredContent, encode_value
 
 pytestmark = pytest.mark.promise(name="availability")
@@ -146,16 +146,50 @@ def test_requests_that_have_waited_use_the_page_that_is_rendered_by_then() -> No
     asyncio.run(main())
 
 
-def test_a_request_holds_no_decoded_page_between_two_turns() -> None:
+@pytest.mark.parametrize("waits_in_between", [False, True])
+def test_a_request_keeps_its_decoded_page_unless_it_waits(*, waits_in_between: bool) -> None:
     project = Project("big", status_reason="a" * LARGE_PAGE)
     content = StoredContent(1, encode_value(project), lambda: replace(project))
     wanted = PageWorkers().with_turns(request_for(), PageRequest("big"))
 
-    async def filter_page() -> Project:
+    async def step() -> Project:
         async with wanted.turn(Page("big", content)) as run:
             return await run(lambda: content.project)
 
-    assert asyncio.run(filter_page()) is not content.project
+    async def main() -> None:
+        first = await step()
+        if waits_in_between:
+            await asyncio.sleep(0)
+        assert (await step() is first) is not waits_in_between
+
+    asyncio.run(main())
+
+
+def test_a_request_that_waits_for_others_gives_up_its_turn_but_does_not_queue_again() -> None:
+    async def main() -> None:
+        workers, page = PageWorkers(), Page("big", SlowContent())
+        first, second = request_for(client=MEMBER), request_for(client=MEMBER)
+        async with workers.turn(first, page):
+            pass
+        await asyncio.sleep(0)
+        async with asyncio.timeout(20), workers.turn(second, page):
+            assert await workers.run(first, page, lambda: "done") == "done"
+
+    asyncio.run(main())
+
+
+def test_huge_pages_hold_up_no_shorter_one() -> None:
+    async def main() -> None:
+        workers, huge = PageWorkers(), SlowContent()
+        huge.size = HUGE_PAGE + 1
+        async with asyncio.timeout(20), contextlib.AsyncExitStack() as turns:
+            for number in range(HUGE_PAGES):
+                request = request_for(client=f"10.0.1.{number}")
+                await turns.enter_async_context(workers.turn(request, Page("huge", huge)))
+            large = Page("big", SlowContent())
+            assert await workers.run(request_for(client=MEMBER), large, lambda: "done") == "done"
+
+    asyncio.run(main())
 
 
 def test_a_client_gets_few_project_lists_at_once() -> None:
@@ -255,10 +289,10 @@ class TestRunningNode:
         assert ask(running.url, f"/upstream/{host}/pypi/big/json").status == 200
         assert turns_before == [1]
 
-    def test_filters_take_turns_of_their_own(self, running: LocalNode, turns: list[str]) -> None:
+    def test_filters_and_rendering_share_a_turn(self, running: LocalNode, turns: list[str]) -> None:
         assert ask(running.url, "/simple/big/", Cache_Control="only-if-cached").status == 200
         # Two filters go through the files of a stored page, and then it is rendered.
-        assert len(turns) == 3
+        assert len(turns) == 1
 
     def test_a_search_for_an_unlisted_file_takes_a_turn(
         self, running: LocalNode, turns: list[str]

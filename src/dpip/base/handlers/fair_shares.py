@@ -59,9 +59,13 @@ class SharedThreads:
     @contextlib.asynccontextmanager
     async def turn(self, request: Request) -> AsyncIterator[Callable[..., Awaitable[Any]]]:
         """Hold a turn, and give `run`. Raises as `Turns.take_while_connected` does."""
-        turns = self._of_members if request.get(CLIENT_LABEL) else self._of_strangers
-        with await turns.take_while_connected(request):
+        with await self.take(request):
             yield self.run
+
+    async def take(self, request: Request) -> contextlib.ExitStack:
+        """Wait for a turn, and return it, as `Turns.take_while_connected` does."""
+        turns = self._of_members if request.get(CLIENT_LABEL) else self._of_strangers
+        return await turns.take_while_connected(request)
 
     async def run(self, function: Callable[..., T], /, *arguments: Any) -> T:
         """Call a function in one of the threads. Work for a request must hold a `turn`."""
