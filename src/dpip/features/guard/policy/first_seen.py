@@ -19,6 +19,7 @@ import msgspec
 
 from dpip.base.packages.hashes import is_sha256
 from dpip.base.system.files import write_atomically
+from dpip.features.guard.rules import listed_files
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -35,14 +36,15 @@ def first_seen(
     folder: Path, catalog: Catalog, name: str, files: Iterable[ListedFile]
 ) -> dict[str, float]:
     """Return when the files of a page appeared, by name, except those that count as old. Blocks."""
-    path = folder / hashlib.sha256(f"{name} {catalog.index_url}".encode()).hexdigest()
-    saved: _Seen = {}
-    with contextlib.suppress(OSError, msgspec.DecodeError, UnicodeDecodeError):
-        saved = msgspec.json.decode(path.read_bytes(), type=_Seen)
+    path = _record_of(folder, catalog, name)
+    saved = _read(path)
     arrivals, now = catalog.arrivals(name), time.time()
     # The catalog's earliest time is that of its first page, and of all the files on it.
     first_stored = min(filter(None, arrivals.values()), default=now)
-    stored_files = {} if saved else catalog.file_urls(name)
+    # A new record gets the whole page, even if only one file is asked about.
+    stored = [] if saved else listed_files(catalog.project(name))
+    stored_files = {file.filename for file in stored}
+    files = [*(file for file in stored if file.uploaded is None), *files]
 
     def appeared_at(file: ListedFile) -> float | None:
         if file.filename in arrivals:
@@ -62,3 +64,19 @@ def first_seen(
         with contextlib.suppress(OSError):
             write_atomically(path, msgspec.json.encode(seen), 0o600)
     return {filename: at for filename, (_, at) in seen.items() if at is not None}
+
+
+def has_file_without_time(folder: Path, catalog: Catalog, name: str) -> bool:
+    """Return whether a cooldown has met a file of a project that counts as old. Blocks."""
+    return any(at is None for _, at in _read(_record_of(folder, catalog, name)).values())
+
+
+def _record_of(folder: Path, catalog: Catalog, name: str) -> Path:
+    return folder / hashlib.sha256(f"{name} {catalog.index_url}".encode()).hexdigest()
+
+
+def _read(path: Path) -> _Seen:
+    try:
+        return msgspec.json.decode(path.read_bytes(), type=_Seen)
+    except (OSError, msgspec.DecodeError, UnicodeDecodeError):
+        return {}

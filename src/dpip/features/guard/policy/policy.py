@@ -23,7 +23,7 @@ from dpip.base.units import parse_duration
 from dpip.features.guard import alarms
 from dpip.features.guard.feeds.advisories import Advisories, copy_of
 from dpip.features.guard.feeds.overdue import OverdueFeeds
-from dpip.features.guard.policy.first_seen import first_seen
+from dpip.features.guard.policy.first_seen import first_seen, has_file_without_time
 from dpip.features.guard.policy.quarantines import QuarantineScope
 from dpip.features.guard.policy.store import (
     EndedCommand,
@@ -51,7 +51,7 @@ from dpip.features.guard.rules import (
 from dpip.features.guard.team_rules import TeamRules
 from dpip.features.peers.events.trust import key_hash
 from dpip.home import Home
-from dpip.simple.model import is_valid_name
+from dpip.simple.model import Project, is_valid_name
 from dpip.simple.names import project_from_filename, version_in
 from dpip.simple.routing import DEFAULT_SOURCE, PRIVATE, TEAM, project_of, uploads_of
 from dpip.store.catalog import deletions
@@ -258,7 +258,10 @@ class GuardPolicy:
         self.blocks = [entry for entry in rule_entries if entry.action is Action.BLOCK]
         named = (entry for entry in self.blocks if entry.subject.name)
         self.by_pattern = [entry for entry in named if not is_valid_name(entry.subject.name)]
-        self.by_hash = {each.subject.sha256: each for each in self.blocks if each.subject.sha256}
+        by_hash = {entry.subject.sha256: entry for entry in self.blocks if entry.subject.sha256}
+        # Pages tell by the identity of this object that no hash was blocked or unblocked.
+        if by_hash != self.by_hash:
+            self.by_hash = by_hash
 
 
 def _from_team(entry: RuleEntry) -> RuleEntry:
@@ -324,7 +327,8 @@ class Guard:
         self.young_deletions = YoungDeletions(policy.settings.home, catalog)
         self._checked: dict[tuple[str, str, bool], Notice | None] = {}
         self._checked_at = (0, 0.0)
-        self._young: dict[str, tuple[object, dict[str, Notice]]] = {}
+        self._young: dict[str, tuple[object, Notice | None]] = {}
+        """By file name: the rules and the revision of its page, and the notice that they gave."""
         self.activity = ClientActivity()
         self.warnings: deque[tuple[float, str, Notice]] = deque(maxlen=200)
         """Time, client and notice of the last files that were served with a warning."""
@@ -354,7 +358,9 @@ class Guard:
         if is_public:
             rule_entries += [r for r in policy.by_pattern if fnmatchcase(name, r.subject.name)]
         records = policy.malicious(name) if is_public else []
-        return ProjectRules(name, rule_entries, policy.by_hash, records, quarantine, cooldown)
+        return ProjectRules(
+            name, tuple(rule_entries), policy.by_hash, tuple(records), quarantine, cooldown
+        )
 
     def decide(self, rules: ProjectRules, files: Sequence[ListedFile]) -> list[Notice]:
         """Return the decisions about files of a page."""
@@ -368,7 +374,10 @@ class Guard:
         """Return the names of the files on the stored page that a cooldown cannot judge."""
         if not self.rules(name).cooldown:
             return []
-        files = [f for f in listed_files(self.catalog.project(name)) if f.uploaded is None]
+        return self._without_age(name, listed_files(self.catalog.project(name)))
+
+    def _without_age(self, name: str, listed: Sequence[ListedFile]) -> list[str]:
+        files = [file for file in listed if file.uploaded is None]
         arrivals = first_seen(self.policy.first_seen, self.catalog, name, files) if files else {}
         return [file.filename for file in files if file.filename not in arrivals]
 
@@ -402,7 +411,9 @@ class Guard:
             for each in gone
             if self._has_page_of_its_index(name)
         ]
-        if self.of_unknown_age(name):
+        # The record spares nearly all pages their decoding.
+        is_possible = has_file_without_time(self.policy.first_seen, self.catalog, name)
+        if is_possible and self.of_unknown_age(name):
             notices.append(alarms.age_unknown(name))
         return notices
 
@@ -550,18 +561,28 @@ class Guard:
         name = project_from_filename(filename)
         if not self.policy.longest_cooldown or name is None:
             return None
-        state = (self.policy.version, self.catalog.revision(name), time.time() // 60)
-        known = self._young.get(name)
-        if known is None or known[0] != state:
-            notices = await asyncio.to_thread(self.decisions, name)
-            unknown = await asyncio.to_thread(self.of_unknown_age, name)
+        rules = replace(self.rules(name), hashes={})
+        state = rules, self.catalog.revision(name)
+        known_state, notice = self._young.get(filename, (None, None))
+        has_ended = notice is not None and (notice.until or inf) <= time.time()
+        if known_state != state or has_ended:
+            notice = await asyncio.to_thread(self._notice_of_age, rules, filename)
             if len(self._young) >= MAX_REMEMBERED:
                 self._young.clear()
-            young = {each.filename: each for each in notices if each.kind is NoticeKind.COOLDOWN}
-            young |= {each: alarms.age_unknown(name, each) for each in unknown}
-            known = self._young[name] = state, young
-        notice = known[1].get(filename)
-        return notice if notice and (notice.until or inf) > time.time() else None
+            self._young[filename] = state, notice
+        if notice is None or notice.kind in {NoticeKind.ALLOWED, NoticeKind.BLOCKED}:
+            return None
+        return notice
+
+    def _notice_of_age(self, rules: ProjectRules, filename: str) -> Notice | None:
+        """Return what a cooldown says about one file. Only its own entry on the page is read."""
+        if not rules.cooldown:
+            return None
+        name = rules.name
+        files = listed_files(Project(name, tuple(self.catalog.entries_named(name, filename))))
+        if self._without_age(name, files):
+            return alarms.age_unknown(name, filename)
+        return next(iter(self.decide(rules, files)), None)
 
     def known_files(self, name: str) -> list[KnownFile]:
         """Return all files that a project has or had, sorted by name."""

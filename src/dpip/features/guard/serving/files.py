@@ -59,7 +59,9 @@ class GuardedFiles:
         checked_version = self._guard.policy.version
         check = partial(self._check, file.key, file.archive_name)
         # A block raises. A file in cooldown is served, because a lock file may pin it.
-        warning = await check() or await self._guard.cooldown_of(file.archive_name)
+        warning = await check()
+        if warning is None and not file.is_metadata:
+            warning = await self._guard.cooldown_of(file.archive_name)
 
         async def check_new_rules() -> None:
             if self._guard.policy.version != checked_version:

@@ -1,7 +1,8 @@
 """The filter for rules: a page without the files that are blocked or in cooldown.
 
 Stored pages never change. Rules are applied on the way out, so they take effect at once, work
-offline, and can be undone.
+offline, and can be undone. A decision about a page is kept with all that it was made from, so a
+change of the rules has only those pages decoded again that it concerns.
 """
 
 from __future__ import annotations
@@ -15,7 +16,8 @@ from typing import TYPE_CHECKING, NamedTuple
 from cachetools import LRUCache
 from msgspec import structs
 
-from dpip.features.guard.rules import NoticeKind, Subject, listed_files, short_line
+from dpip.base.errors import DpipError
+from dpip.features.guard.rules import NoticeKind, ProjectRules, Subject, listed_files, short_line
 from dpip.simple.names import version_in
 from dpip.simple.page import StepReason, WithheldRelease
 from dpip.simple.repository import UpstreamInvalid
@@ -23,18 +25,18 @@ from dpip.store.catalog.page_values import offered
 from dpip.store.catalog.tombstones import QUARANTINED
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Hashable, Sequence
+    from collections.abc import Callable, Hashable, Mapping, Sequence
 
     from dpip.features.guard.policy.catalogs import GuardsByIndex
     from dpip.features.guard.policy.policy import Guard
-    from dpip.features.guard.rules import ListedFile, Notice, ProjectRules
+    from dpip.features.guard.rules import ListedFile, Notice, RuleEntry
     from dpip.simple.model import Project
     from dpip.simple.page import FileAction, Page, PageRequest
 
 MAX_NOTICES = 100_000
 """Notices in the decisions that are kept in memory."""
-DECISION_AGE = 60.0
-"""Seconds after which rules are applied again, because the source of a project may change."""
+MAX_CHANGED_HASHES = 100
+"""If the blocks of more hashes have changed, decoding a page is faster than looking them up."""
 
 
 class Withheld(NamedTuple):
@@ -50,9 +52,16 @@ class Withheld(NamedTuple):
 
 
 class _Decision(NamedTuple):
-    withheld: Withheld
-    rules_version: int
-    until: float
+    """What some rules withhold from a page. The defaults are what no rules do."""
+
+    rules: ProjectRules
+    withheld: Withheld = Withheld((), (), None, ())
+    since: float = -inf
+    until: float = inf
+    young: frozenset[str] = frozenset()
+    """The keys of the files in cooldown."""
+    locked: frozenset[str] = frozenset()
+    """Those of them that the lock file of a running command has named."""
 
 
 class WithheldFiles:
@@ -69,19 +78,17 @@ class WithheldFiles:
         await guard.policy.wait_for_feeds()
         if not request.is_for_explanation:
             guard.activity.requests[page.name] += 1
-        rules_version = guard.policy.version
         feeds_due_in = guard.policy.overdue_feeds.due_in(guard.policy.settings.page_max_age)
         if feeds_due_in < page.fresh_for:
             page = replace(page, fresh_for=feeds_due_in)
         if not (rules := guard.rules(page.name)):
             return page
-        if (known := self._decision(page, rules_version)) is None:
+        if (known := self._decision(guard, rules, page)) is None:
             async with request.turn(page) as run:
-                # Another request may have decided while this one waited for its turn.
-                if (known := self._decision(page, rules_version)) is None:
-                    withheld, until = await run(partial(_decide, guard, rules, page))
-                    until = min(until, time.time() + DECISION_AGE)
-                    known = _Decision(withheld, rules_version, until)
+                # While this request waited, the rules may have changed, or another have decided.
+                rules = guard.rules(page.name)
+                if (known := self._decision(guard, rules, page)) is None:
+                    known = await run(partial(_decide, guard, rules, page))
                     self._decisions[page.content.version] = known
         withheld = known.withheld
         page = replace(
@@ -98,12 +105,37 @@ class WithheldFiles:
             lambda project: without_withheld(project, withheld), withheld, _why(withheld)
         )
 
-    def _decision(self, page: Page, rules_version: int) -> _Decision | None:
-        """Return an earlier decision about a page, if it still holds."""
-        known = self._decisions.get(page.content.version)
-        if known is None or known.rules_version != rules_version or time.time() >= known.until:
+    def _decision(self, guard: Guard, rules: ProjectRules, page: Page) -> _Decision | None:
+        """Return a decision about a page that needs no decoding: an earlier one that holds."""
+        known = self._decisions.get(page.content.version) or _Decision(ProjectRules(rules.name))
+        if not known.since <= time.time() < known.until:
             return None
+        if known.young & guard.policy.locked != known.locked:
+            return None
+        if replace(known.rules, hashes={}) != replace(rules, hashes={}):
+            return None
+        if known.rules.hashes is not rules.hashes:
+            if _may_list_changed_hash(guard, page, known.rules.hashes, rules.hashes):
+                return None
+            known = self._decisions[page.content.version] = known._replace(rules=rules)
         return known
+
+
+def _may_list_changed_hash(
+    guard: Guard, page: Page, before: Mapping[str, RuleEntry], now: Mapping[str, RuleEntry]
+) -> bool:
+    """Return whether a page may have a file whose hash was blocked or unblocked."""
+    changed = {sha256 for sha256, _ in before.items() ^ now.items()}
+    if not changed:
+        return False
+    if len(changed) > MAX_CHANGED_HASHES:
+        return True
+    try:
+        is_listed = any(guard.catalog.lists(page.name, sha256) for sha256 in changed)
+        # The catalog knows only the page that it has now, without the files that filters add.
+        return is_listed or guard.catalog.revision(page.name) != page.content.version
+    except DpipError:
+        return True
 
 
 def _why(withheld: Withheld) -> Callable[[FileAction, str], StepReason]:
@@ -121,15 +153,18 @@ def _why(withheld: Withheld) -> Callable[[FileAction, str], StepReason]:
     return why
 
 
-def _decide(guard: Guard, rules: ProjectRules, page: Page) -> tuple[Withheld, float]:
-    """Return what is withheld from a page, and until when that holds."""
+def _decide(guard: Guard, rules: ProjectRules, page: Page) -> _Decision:
+    """Return what is withheld from a page, and for how long that holds."""
     try:
         files = listed_files(page.content.project)
     except UpstreamInvalid as error:
         message = f"cannot apply the cooldown and blocks to {page.name}: {error.message}"
         raise UpstreamInvalid(message) from None
     notices = guard.decide(rules, files)
-    locked = {file.filename for file in files if file.key in guard.policy.locked}
+    in_cooldown = {notice.filename for notice in notices if notice.kind is NoticeKind.COOLDOWN}
+    young = frozenset(file.key for file in files if file.filename in in_cooldown)
+    locked_keys = young & guard.policy.locked
+    locked = {file.filename for file in files if file.key in locked_keys}
     removed, pinned_only = [], []
     for notice in notices:
         if notice.kind is NoticeKind.COOLDOWN and notice.filename in locked:
@@ -139,9 +174,9 @@ def _decide(guard: Guard, rules: ProjectRules, page: Page) -> tuple[Withheld, fl
     until = min((notice.until or inf for notice in notices), default=inf)
     whole = rules.block()
     releases = _without_any_file(page.name, files, removed, whole)
-    return Withheld(
-        removed=tuple(removed), pinned_only=tuple(pinned_only), whole=whole, releases=releases
-    ), until
+    withheld = Withheld(tuple(removed), tuple(pinned_only), whole, releases)
+    # If the clock is put back, a file may be in cooldown again.
+    return _Decision(rules, withheld, time.time(), until, young, locked_keys)
 
 
 def _without_any_file(
