@@ -56,6 +56,9 @@ class Owner:
             # On a full or read-only disk the node works, but other processes do not have this key.
             log.warning("cannot create the owner's key in %s: %s", home, error.strerror or error)
             self._key = os.urandom(_KEY_SIZE)
+        # The node compares each request of a proxy with these, several times.
+        self._token = OWNER_PREFIX + self._sign("owner")
+        self._reader_token = "dpip-read-" + self._sign("token")
         self._clock = clock
         self._started = clock()
         self._used: dict[str, float] = {}
@@ -63,11 +66,11 @@ class Owner:
 
     def token(self) -> str:
         """Return the owner's token, which is always the same."""
-        return OWNER_PREFIX + self._sign("owner")
+        return self._token
 
     def reader_token(self) -> str:
         """Return the reader's token, which is always the same."""
-        return "dpip-read-" + self._sign("token")
+        return self._reader_token
 
     def is_token(self, secret: str) -> bool:
         """Return whether a secret is the owner's token."""
