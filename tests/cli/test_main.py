@@ -10,7 +10,9 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from tests.lib.nodes import dpip, node
+from tests.lib.fixture_index import FixtureIndex
+from tests.lib.nodes import LocalNode, dpip, node
+from tests.lib.wheels import wheel
 
 from dpip import __version__, command_table
 from dpip.__main__ import main
@@ -201,6 +203,21 @@ def test_run_does_without_the_slow_libraries(tmp_path: Path) -> None:
     assert "logging" not in loaded
     assert "dpip.client.proxy.proxy" in loaded
     assert set(loaded) & SLOW_MODULES == set()
+
+
+@pytest.mark.process
+@pytest.mark.skipif(sys.version_info < (3, 15), reason="older Pythons ignore `__lazy_modules__`")
+@pytest.mark.parametrize("name", ["status", "outdated"])
+def test_a_command_that_only_asks_the_node_does_not_import_its_libraries(
+    running_node: LocalNode, index: FixtureIndex, tmp_path: Path, name: str
+) -> None:
+    index.add("lamp", wheel("lamp", "1.0"))
+    (tmp_path / "requirements.txt").write_text("lamp==1.0")
+    environ = os.environ | {"DPIP_HOME": str(running_node.home), "PIP_INDEX_URL": index.url}
+    command = [sys.executable, "-c", LIST_MODULES, name]
+    loaded = subprocess.check_output(command, env=environ, cwd=tmp_path, text=True).split()
+    assert {"status": "status:", "outdated": "Checked"}[name] in loaded
+    assert set(loaded) & {"aiohttp", "koinode", "dpip.ipfs.disk"} == set()
 
 
 def test_a_port_and_a_flag_are_read_without_msgspec() -> None:

@@ -10,6 +10,11 @@ Such commands also find here `read_lock` and its types, for the lock files of ot
 
 from __future__ import annotations
 
+__lazy_modules__ = [
+    "dpip.resolver.metadata.isolated_build",
+    "dpip.resolver.metadata.local_archives",
+]
+
 import os
 import re
 from itertools import islice

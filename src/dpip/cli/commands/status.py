@@ -5,6 +5,8 @@ Features add facts and fields of their own, see `command_table.py`.
 
 from __future__ import annotations
 
+__lazy_modules__ = ["dpip.store.checks.problems"]
+
 import contextlib
 from pathlib import Path
 from typing import TYPE_CHECKING, NotRequired, TypedDict
@@ -22,13 +24,14 @@ from dpip.home import Home
 from dpip.ipc.admin import LAST_WITHHELD, REFUSED_HOSTS, RESTART_HINT, STORE_USE, STRANGER_ACCESS
 from dpip.ipc.process import read_record
 from dpip.node.access.public_services import describe_clients
-from dpip.store.checks.problems import DAMAGE, ProblemJson
+from dpip.store.checks.problems import DAMAGE
 
 if TYPE_CHECKING:
     import argparse
 
     from dpip.cli.additions import CommandTable, StatusReport
     from dpip.ipc.answers import Health, LastWithheld, RefusedHost, StoreUse, StrangerAccess
+    from dpip.store.checks.problems import ProblemJson
     from dpip.store.state.state import LostUploadJson
 
     class _Secondary(TypedDict, total=False):

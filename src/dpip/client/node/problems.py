@@ -6,6 +6,15 @@ upload* is a private package that the databases list, but whose file is gone.
 
 from __future__ import annotations
 
+__lazy_modules__ = [
+    "dpip.store.archives.content_store",
+    "dpip.store.checks",
+    "dpip.store.checks.home_check",
+    "dpip.store.checks.problems",
+    "dpip.store.databases",
+    "dpip.store.state",
+]
+
 import contextlib
 from typing import TYPE_CHECKING
 

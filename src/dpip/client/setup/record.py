@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = ["dpip.client.setup.changed_values", "dpip.client.setup.setup"]
+
 import contextlib
 import json
 from dataclasses import asdict, dataclass, field

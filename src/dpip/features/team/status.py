@@ -6,6 +6,8 @@ commands `status` and `doctor` print all of it with `--json`, and else a `team_f
 
 from __future__ import annotations
 
+__lazy_modules__ = ["dpip.features.team.stored_rules"]
+
 import os
 import sys
 from typing import TYPE_CHECKING

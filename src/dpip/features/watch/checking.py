@@ -2,6 +2,13 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = [
+    "dpip.client.proxy.own_commands",
+    "dpip.features.watch.logins",
+    "dpip.features.watch.other_indexes",
+    "dpip.store.catalog.file_records",
+]
+
 import time
 from functools import cached_property
 from typing import TYPE_CHECKING

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = ["dpip.features.prefetch.reading.pythons"]
+
 import os
 import shlex
 from pathlib import Path

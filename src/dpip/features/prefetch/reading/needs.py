@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+__lazy_modules__ = ["dpip.features.prefetch.reading.pythons", "dpip.features.prefetch.recordings"]
+
 import enum
 import shlex
 from dataclasses import dataclass, field
