@@ -100,16 +100,19 @@ def devpi(program: Path, upstream: str, folder: Path) -> Iterator[tuple[str, int
     with _process([str(program), *data, *options.split()], folder / "log") as pid:
         url = f"http://127.0.0.1:{port}"
         _wait_for(f"{url}/+api")
+        # A new server has this one user, with an empty password.
+        user = "root"
+        index = f"{url}/{user}/mirror"
         mirror = {"type": "mirror", "mirror_url": upstream, "mirror_provides_core_metadata": True}
         headers = {
             "Accept": "application/json",
             "Content-Type": "application/json",
-            "Authorization": f"Basic {base64.b64encode(b'root:').decode()}",
+            "Authorization": f"Basic {base64.b64encode(f'{user}:'.encode()).decode()}",
         }
         body = json.dumps(mirror).encode()
-        creation = urllib.request.Request(f"{url}/root/mirror", body, headers, method="PUT")
+        creation = urllib.request.Request(index, body, headers, method="PUT")
         urllib.request.urlopen(creation, timeout=60).close()
-        yield f"{url}/root/mirror/+simple/", pid
+        yield f"{index}/+simple/", pid
 
 
 @contextlib.contextmanager
