@@ -18,11 +18,13 @@ from tests.lib.uploading import token, upload
 from tests.lib.wheels import Archive, wheel
 
 from dpip.base.handlers.turns import Turns
-from dpip.features.guard.rules import DAY, Action
+from dpip.features.guard.rules import DAY, Action, NoticeKind
 from dpip.features.guard.serving import pages
 from dpip.features.guard.serving.pages import WithheldFiles
+from dpip.simple.model import File, Project
 from dpip.simple.page import Page, PageRequest
 from dpip.store.catalog.catalog import Catalog
+from dpip.store.catalog.records import PageRecord
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -113,6 +115,19 @@ def test_downloads_and_alarms_do_not_decode_the_page(guarded: GuardedHome, size:
         assert asyncio.run(guarded.guard.cooldown_of(OLD.filename)) is None
         assert guarded.guard.alarms("lamp") == []
     assert decoded == []
+
+
+def test_all_files_of_a_snapshot_count_as_old_if_one_is_downloaded_first(
+    guarded: GuardedHome,
+) -> None:
+    files = tuple(File(f"desk-{n}.zip", f"ipfs://{n}", {"sha256": n * 64}) for n in "12")
+    guarded.catalog.put_page(PageRecord("desk", time.time()), Project("desk", files)).result()
+    guarded.join_team(cooldown=3 * DAY)
+    for file in files:
+        notice = asyncio.run(guarded.guard.cooldown_of(file.filename))
+        assert notice is not None
+        assert notice.kind is NoticeKind.AGE_UNKNOWN
+    assert [alarm.kind for alarm in guarded.guard.alarms("desk")] == [NoticeKind.AGE_UNKNOWN]
 
 
 @contextlib.contextmanager
