@@ -12,11 +12,11 @@ import subprocess
 import sys
 import time
 import urllib.request
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
-    from pathlib import Path
 
 NGINX = """
 worker_processes 1; daemon off; pid {folder}/nginx.pid; error_log {folder}/error.log;
@@ -112,6 +112,8 @@ def devpi(program: Path, upstream: str, folder: Path) -> Iterator[tuple[str, int
         body = json.dumps(mirror).encode()
         creation = urllib.request.Request(index, body, headers, method="PUT")
         urllib.request.urlopen(creation, timeout=60).close()
+        # Checking the password has taken half a gigabyte, which must not count as its peak.
+        Path(f"/proc/{pid}/clear_refs").write_text("5")
         yield f"{index}/+simple/", pid
 
 
