@@ -52,6 +52,7 @@ groups:
           description: "`dpip status` says why. Stored packages are served meanwhile."
 
       - alert: DpipMirrorStale
+        # A mirror whose sync has never succeeded has no such time, and raises DpipProblem.
         expr: time() - dpip_mirror_last_success_timestamp_seconds > 2 * 86400
         labels: {severity: warning}
         annotations:

@@ -212,6 +212,20 @@ def test_one_denied_name_is_no_outage(tmp_path, status, was_stored):
         assert metric(running, "dpip_upstream_up") == 1
 
 
+@pytest.mark.parametrize(("of_name", "of_list"), [(403, 404), (403, 200), (200, 404)])
+def test_nor_is_it_for_a_new_node_whose_index_has_no_list(tmp_path, of_name, of_list):
+    with Denying() as index, node(tmp_path, "--index-url", index.url, **PROMPT) as running:
+        index.statuses |= {"/simple/": of_list, "/simple/bulb/": of_name}
+
+        def checks():
+            return [seen.path for seen in list(index.requests)].count("/simple/")
+
+        for number in (1, 2):
+            running.ask("/simple/bulb/")
+            until(lambda number=number: checks() >= number)
+        assert parts(running) == []
+
+
 def test_a_failed_page_is_requested_again_once_another_has_come(index, tmp_path):
     index.add("lamp", wheel("lamp", "1.0"))
     index.add("bulb", wheel("bulb", "1.0"))

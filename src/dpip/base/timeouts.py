@@ -67,7 +67,7 @@ class Timeouts(NamedTuple):
     """The same if nothing is stored. Then the request fails."""
     silent_connection: float = 2.0
     """For a connection to open, or for a response on a reused one. Then the request is also sent
-    on a new connection. Also for more of a body after a change of the network, which then ends."""
+    on a new connection. Also for more of a file after a change of the network, which then ends."""
     outage: float = 3.0
     """For a host that fails to come back. Then clients are told not to retry."""
 

@@ -151,6 +151,7 @@ class ConfiguredIndex:
             client = await self.client()
             await self.health.fail_if_absent()
             fetched = await client.fetch(name, self.as_condition(known), insist=insist)
+        self.health.note_page()
         if fetched.response is not None and not is_in_index(fetched.response.url, self.root):
             await self._note_redirect(name)
         return self.with_sender(fetched)
@@ -289,6 +290,7 @@ class ConfiguredIndex:
                 await asyncio.sleep(delay)
                 if await self._is_answered(*self._last_failed):
                     health.note_answer()
+                    health.recoveries += 1
             self._last_failed = None, self._open_root
             health.has_failed.clear()
 

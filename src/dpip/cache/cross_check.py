@@ -18,10 +18,19 @@ from typing import TYPE_CHECKING
 from dpip.base.backoff import backoff
 from dpip.base.errors import DpipError
 from dpip.base.http.async_transport import is_for_stranger
+from dpip.base.http.urls import REDIRECTS
 from dpip.cache.configured import LONGEST_BACKOFF
+from dpip.cache.pages.clients import IndexFailure
 from dpip.cache.stored_pages import stored_page
-from dpip.simple.answers import Stored
-from dpip.simple.repository import NoResponse, ProjectNotFound
+from dpip.simple.answers import NOT_A_PAGE, Stored
+from dpip.simple.repository import (
+    AccessDenied,
+    FileNotFound,
+    NoResponse,
+    ProjectNotFound,
+    UpstreamInvalid,
+    UpstreamUnavailable,
+)
 from dpip.simple.routing import DEFAULT_SOURCE
 
 if TYPE_CHECKING:
@@ -65,13 +74,16 @@ class CrossCheck:
                 failures = 0
                 await health.has_doubt.wait()
             health.has_doubt.clear()
-            health.general_failure = await self._check()
+            failure = await self._check()
+            # A page may have come meanwhile.
+            health.general_failure = failure if health.doubt else None
             failures += 1
             await asyncio.sleep(self._delay(failures))
 
     async def _check(self) -> DpipError | None:
         """Return the first error if upstream sends nothing that it should have."""
-        if self._nearest.is_index_replaced:
+        doubt = self._upstream.health.doubt
+        if doubt is None or self._nearest.is_index_replaced:
             return None
         errors: list[DpipError] = []
         try:
@@ -81,9 +93,14 @@ class CrossCheck:
                 errors.append(error)
             if await (await self._upstream.client()).lists_projects():
                 return None
+            list_status = 200
+        except FileNotFound:
+            list_status = 404
         except DpipError as error:
-            errors.append(error)
-        return errors[0] if errors else self._upstream.health.doubt
+            return errors[0] if errors else error
+        # An index need not have a list. Then one error counts only if the list is answered alike.
+        first = errors[0] if errors else doubt
+        return first if len(errors) > 1 or _status_of(first) in {list_status, None} else None
 
     async def _request_page(self, record: PageRecord) -> DpipError | None:
         """Return the error for a page, if any. Raises NoResponse, which all others would get."""
@@ -111,3 +128,14 @@ class CrossCheck:
         )
         records = map(self._catalog.page_record, islice(names, KNOWN_PAGES))
         return [record for record in records if record is not None]
+
+
+def _status_of(error: DpipError) -> int | None:
+    """Return the status of the response that has led to an error; None for an outage."""
+    if isinstance(error, IndexFailure):
+        return error.response.status
+    if isinstance(error, AccessDenied):
+        # A redirect leads to a form to sign in.
+        return 200 if error.status in REDIRECTS else error.status
+    is_notice = isinstance(error, UpstreamUnavailable) and error.cause == NOT_A_PAGE
+    return 200 if is_notice or isinstance(error, UpstreamInvalid) else None

@@ -96,7 +96,7 @@ class HostHealth:
         self.has_failed = asyncio.Event()
         """Set at each failure, for a task that watches the host."""
         self.doubt: DpipError | None = None
-        """The last error that may concern one project, or all."""
+        """The last error that may concern one project, or all; None once a page has come."""
         self.has_doubt = asyncio.Event()
         """Set at each such error, for a task that finds out which it is."""
         self.general_failure: DpipError | None = None
@@ -105,11 +105,12 @@ class HostHealth:
         self.has_answered_team = False
         """Whether it is known to have answered any server of this one's team."""
         self.recoveries = 0
-        """How often an answer has followed a failure, or the machine has woken."""
+        """How often the host has come back, or the machine has woken."""
         self.is_optional = is_optional
         """Returns whether the node is meant to work without the host."""
         self.may_be_firewalled: Callable[[], bool] = lambda: False
         """Returns whether the node asks the host only because its team server has failed."""
+        self._is_failure_doubtful = False
         self._answered_at = self._failed_at = self._reached_at = -inf
         self._down_since: float | None = None
         self._has_timed_out = False
@@ -137,7 +138,7 @@ class HostHealth:
     @property
     def shown_failure(self) -> DpipError | None:
         """Why the host does not work, as every view of the node's health says it."""
-        if self.failure is None or self.failure is self.doubt:
+        if self.failure is None or self._is_failure_doubtful:
             return self.general_failure
         return self.failure
 
@@ -175,11 +176,11 @@ class HostHealth:
         try:
             yield
         except UpstreamUnavailable as error:
-            if error.cause == NOT_A_PAGE:
+            if _is_notice(error):
                 self.note_portal()
             # Pages would not show whether the host of the files accepts the node's login.
             is_denial = isinstance(error, AccessDenied) and not (is_file and error.is_host_failure)
-            if is_denial or error.cause == NOT_A_PAGE:
+            if is_denial or _is_notice(error):
                 self.note_doubt(error)
             if error.is_host_failure:
                 self.note_failure(error, began)
@@ -205,7 +206,8 @@ class HostHealth:
         """Note that the host has answered."""
         self._notice_wake()
         self._end_outage()
-        if self.failure is not None:
+        # A 503 or a denial may be about one project, whose back-off other answers must not end.
+        if isinstance(self.failure, NoResponse) or (self.failure and _is_notice(self.failure)):
             self.recoveries += 1
         self._answered_at, self.failure = time.monotonic(), None
         self.has_ever_answered = True
@@ -222,6 +224,7 @@ class HostHealth:
         was_slow = time.monotonic() - began > self._timeouts.new_attempt
         self._has_timed_out = was_slow and not self.last_connect_failed
         self.failure, self._failed_at, self._answered_at = error, time.monotonic(), -inf
+        self._is_failure_doubtful = error is self.doubt
         self._may_be_back = False
         self.has_failed.set()
 
@@ -229,6 +232,11 @@ class HostHealth:
         """Note an error that may concern one project, or all."""
         self.doubt = error
         self.has_doubt.set()
+
+    def note_page(self) -> None:
+        """Note that the index has sent a page, so it does not refuse all projects."""
+        self.doubt = self.general_failure = None
+        self.has_doubt.clear()
 
     def note_portal(self) -> None:
         """Note an answer that may be from somebody else, to whom the host's name has led."""
@@ -417,6 +425,10 @@ class HostHealth:
         # To ask a host that has accepted connections all along would take as long as last time.
         is_recent = time.monotonic() - self._failed_at < UNRESPONSIVE_FOR
         self._may_be_back = not (self._has_timed_out and is_recent)
+
+
+def _is_notice(error: UpstreamUnavailable) -> bool:
+    return error.cause == NOT_A_PAGE
 
 
 def _authority(url: str) -> str:

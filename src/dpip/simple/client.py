@@ -327,11 +327,14 @@ class IndexClient:
                 yield entry
 
     async def lists_projects(self) -> bool:
-        """Return whether the index's URL has a list of projects. Only its start is read."""
+        """Return whether the page at the index's URL lists projects. Only its start is read.
+
+        Raises FileNotFound if there is no such page, and the errors of `projects`.
+        """
         start = b""
         async with ask(self._transport, self._root, {"Accept": ACCEPT}) as response:
             if response.status in NOT_FOUND:
-                return False
+                raise FileNotFound("the index has no list of projects")
             if response.status != 200:
                 raise _status_error(response.status, _headers(response), self._root)
             if MEDIA_PREFIX in response.content_type:

@@ -205,7 +205,7 @@ def test_a_silent_body_ends_only_after_a_change_of_the_network(has_changed: bool
             pool = AsyncPool(patient(silent_connection=0.01))
             transport = AsyncTransport(url, ConnectionSettings(), timeout=3600, pool=pool)
             try:
-                async with await transport.request(url, {}) as response:
+                async with await transport.request(url, {}, raw=True) as response:
                     if has_changed:
                         network_changes.forget("127.0.0.3")
                     else:

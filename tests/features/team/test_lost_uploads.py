@@ -55,6 +55,8 @@ def test_a_locked_install_after_a_restore(machine: Machine, tmp_path: Path) -> N
         machine.run(sync, fails=True)
 
         assert upload(team.nodes["server"], secret, LOST)[0] == 200
+        # First with the copy that is installed, for which uv asks nobody.
+        machine.run(f"dpip run -- {uv} sync --locked")
         machine.run(sync)
 
 

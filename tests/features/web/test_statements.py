@@ -109,7 +109,7 @@ def test_a_member_is_told_where_files_come_from(team):
             assert alice.ask(f"/files/{archive.sha256}/{archive.filename}").status == 200
             shown = page(alice, f"/project/{name}/")
             assert f"From {origin}" in shown
-            assert (" dpip install" in shown, "TOKEN" in shown) == (True, False)
+            assert (">dpip install" in shown, "TOKEN" in shown) == (True, False)
     assert "from upstream" not in page(alice, "/").partition("Recently stored")[2]
     assert server.url in page(alice, "/network").partition("Team server")[2]
 
@@ -210,8 +210,7 @@ def test_a_member_gets_commands_that_need_no_setup(team):
     shown = page(alice, "/project/acme-tool/") + page(alice, "/")
     installs = [text for text in re.findall(r"<pre>(.*)</pre>", shown) if " install " in text]
     installs += re.findall(r"<pre>(.*uv add.*)</pre>", shown)
-    starts = [text.split()[:2] for text in installs if "RUN" not in text]
-    assert starts == [[f"DPIP_HOME={alice.home}", "dpip"]] * 3
+    assert [text.split()[0] for text in installs if "RUN" not in text] == ["dpip"] * 3
 
 
 def test_a_private_download_is_not_counted_as_upstreams(team):

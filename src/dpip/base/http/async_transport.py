@@ -304,7 +304,8 @@ class AsyncTransport:
                 may_repeat=lambda: is_repeatable and not pause.remaining(),
             )
             logged.status = response.status
-        if is_repeatable:
+        # Only a file can be resumed.
+        if is_repeatable and raw:
             end_if_cut_off(response, next_host, self.pool.timeouts.silent_connection)
         pause.note(response.status, response.headers, may_begin=not is_for_stranger.get())
         return response

@@ -21,6 +21,8 @@ from dpip.base.http.errors import PrivateAddress
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
+    from dpip.base.http.network_changes import Moment
+
     Request = Callable[[], Awaitable[aiohttp.ClientResponse]]
 
 
@@ -66,26 +68,29 @@ async def send_despite_silence(
 
 
 def end_if_cut_off(response: aiohttp.ClientResponse, host: str, patience: float) -> None:
-    """Let a body fail once it is silent for `patience` seconds, and the network has changed.
+    """Let a body fail that has been silent for `patience` seconds, and since a network change.
 
     Its download can then be resumed, for the sake of the next command, which joins it.
     """
     if (connection := response.connection) is None:
         return
-    loop, since = asyncio.get_running_loop(), network_changes.moment()
+    loop = asyncio.get_running_loop()
     timer: asyncio.TimerHandle
 
-    def check(received_before: int) -> None:
+    def check(received_before: int, checked_at: Moment, alive_at: Moment) -> None:
         nonlocal timer
         received, transport = response.content.total_bytes, connection.transport
+        if received > received_before:
+            alive_at = checked_at
         # A transport is paused while its reader is the slow one.
         is_silent = received == received_before and transport is not None and transport.is_reading()
-        if is_silent and not network_changes.is_current(host, since):
+        if is_silent and not network_changes.is_current(host, alive_at):
             response.content.set_exception(aiohttp.ServerTimeoutError("the network has changed"))
         else:
-            timer = loop.call_later(patience, check, received)
+            timer = loop.call_later(patience, check, received, network_changes.moment(), alive_at)
 
-    timer = loop.call_later(patience, check, response.content.total_bytes)
+    now = network_changes.moment()
+    timer = loop.call_later(patience, check, response.content.total_bytes, now, now)
     connection.add_callback(lambda: timer.cancel())  # noqa: PLW0108 - `timer` is replaced
 
 

@@ -34,10 +34,10 @@ def read(catalog: Catalog) -> SyncHistory:
     return SyncHistory(**json.loads(catalog.get_mark(MARK) or "{}"))
 
 
-def record(catalog: Catalog, failure: str, now: float) -> SyncHistory:
-    """Add a sync that has just ended, and return the history. `failure` is empty for a success."""
+def record(catalog: Catalog, failure: str | None, now: float) -> SyncHistory:
+    """Add a sync that has just ended, and return the history. `failure` is None for a success."""
     before = read(catalog)
-    if failure:
+    if failure is not None:
         since = before.failing_since or now
         history = replace(before, last_failure=now, failing_since=since, reason=failure)
     else:

@@ -159,11 +159,12 @@ def sync(
 def record_result(home: Path, done: SyncRound, covered: Coverage) -> Coverage:
     """Record a sync that has run to its end; return the coverage with the new history."""
     with Databases(home) as databases:
-        reasons = [f"{one.name}: {one.problem}" for one in SyncQueue(databases.catalog).failing(1)]
+        failing = SyncQueue(databases.catalog).failing(1)
+        reasons = [f"{project.name}: {project.problem}" for project in failing]
         reasons += done.problems
         if not covered.complete:
             reasons.append("the mirror is incomplete")
-        syncs = history.record(databases.catalog, reasons[0] if reasons else "", time.time())
+        syncs = history.record(databases.catalog, reasons[0] if reasons else None, time.time())
     return replace(covered, syncs=syncs)
 
 

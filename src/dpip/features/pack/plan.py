@@ -58,7 +58,7 @@ COMMON_PLATFORMS = (
     "x86_64-pc-windows-msvc",
 )
 _IMPLEMENTATION = {"implementation_name", "platform_python_implementation"}
-_ABOUT_PIP = re.compile("so pip rejects it|pip will refuse")
+_ABOUT_PIP = re.compile("so pip and uv reject it|pip will refuse")
 _SYSTEMS = {"Darwin": "macOS"}
 
 

@@ -129,6 +129,7 @@ def _mention_private(config: Settings, removed: ContentPin) -> None:
     """Say that private packages stay, and name those that no snapshot in use has."""
     with Databases(config.home) as databases:
         left = PrivatePackages(databases.state).uploaded_by(SNAPSHOT_UPLOADER)
+        databases.catalog.delete_mark(_PRIVATE_FILES + removed.name).result()
         needed = _private_files_in_use(config, databases.catalog, removed)
     if left and needed is None:
         sys.stderr.write("note: all private packages stay; another snapshot may need them\n")

@@ -14,16 +14,16 @@ if TYPE_CHECKING:
 
     from dpip.features.web.visitors import Visitor
 
-_OF_DPIP = re.compile(r"^(?=dpip )(?!.* --home\b)", re.MULTILINE)
+_OF_DPIP = re.compile(r"(?:^|(?<=&& ))(?=dpip )(?!.* --home\b)", re.MULTILINE)
 
 
 def command_for(visitor: Visitor, home: Path, lines: str) -> str:
     """Return commands for a visitor of the node with the data directory `home`.
 
-    If that node is the visitor's own, dpip's commands name the directory. They would otherwise act
+    For its owner, dpip's commands name the directory. They would otherwise act
     on the default one, which is another node. Not all of them have `--home`, so a variable says it.
     """
-    if not visitor.uses_this_home or home == default_home():
+    if not visitor.is_owner or home == default_home():
         return lines
     if os.name == "nt":
         quoted = str(home).replace("'", "''")

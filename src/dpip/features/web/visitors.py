@@ -53,11 +53,6 @@ class Visitor:
     is_at_node: bool = False
     needs_token: bool = False
 
-    @property
-    def uses_this_home(self) -> bool:
-        """Whether the visitor's own commands of dpip are meant for this very node."""
-        return self.is_owner or (self.is_at_node and self.is_member)
-
     def may_see(self, routes: Routes, name: str, source: str) -> bool:
         """Return whether a project is visible, given the source of its stored page."""
         # After a change of routes, the stored page is still that of the old, maybe private, source.

@@ -149,6 +149,9 @@ class ToolClient(PageClient):
             is_public_host=self._is_public_host,
         )
         if answer is IndexAnswer.PAGE:
+            if root == self._defaults.roots[0]:
+                # Also with a login that only the tool has, after a first request without it.
+                self.health.note_page()
             return received(response, known, root)
         failure = IndexFailure(response)
         if answer is not IndexAnswer.NO_PROJECT and self._nearest is not None:

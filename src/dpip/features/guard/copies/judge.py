@@ -114,6 +114,11 @@ class RulesJudge:
             self._wait_for(self._fetch_public_pages(urls, Freshness.CONFIRMED))
             blocked_hashes = self._blocked_hashes()
 
+        # A lost upload may have been uploaded again since its page was stored.
+        private = (copy for copy in copies if not self._guard.is_public(copy.project))
+        if lost := {copy.project for copy in private if self._judge_young_deletion(copy)}:
+            self._wait_for(self._pages(lost, Freshness.RELOADED))
+
         # No index lists what the user has built from a local folder.
         unlisted = self._judge_sources([copy for copy in copies if not copy.may_be_own_build])
         # What its source has just deleted or lost is no stranger's. It counts as blocked.

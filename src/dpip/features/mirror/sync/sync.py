@@ -186,7 +186,8 @@ class Sync:
     async def _require_list(self) -> None:
         """Raise UpstreamInvalid if upstream has a web page in place of its list of projects."""
         if self._origin is not None and not await (await self._origin.client()).lists_projects():
-            raise UpstreamInvalid(f"{self._origin.url} lists no project, and may be a notice")
+            message = f"{self._origin.url} lists no project of this mirror, and may be a notice"
+            raise UpstreamInvalid(message)
 
     def _is_mirrored(self, name: str) -> bool:
         return self._is_own(name) and self._scope.excludes(name) is None
