@@ -10,6 +10,7 @@ from dataclasses import dataclass, replace
 
 import pytest
 from tests.faults.asking import ask, parts
+from tests.features.mirror.syncing import sync_in_running_node
 from tests.lib.fixture_index import FixtureIndex, IndexHandler, Switches
 from tests.lib.nodes import dpip, node
 from tests.lib.ports import free_port
@@ -238,3 +239,48 @@ def test_a_failed_page_is_requested_again_once_another_has_come(index, tmp_path)
         index.add("lamp", wheel("lamp", "2.0"))
         assert running.ask("/simple/bulb/").status == 200
         assert b"lamp-2.0" in running.ask("/simple/lamp/").body
+
+
+def test_an_open_list_does_not_hide_that_all_pages_are_denied(tmp_path):
+    with Denying() as index, node(tmp_path, "--index-url", index.url, **PROMPT) as running:
+        index.add("lamp", wheel("lamp", "1.0"))
+        assert running.ask("/simple/lamp/").status == 200
+        running.wait_until_idle()
+        index.statuses |= {"/simple/lamp/": 403, "/simple/bulb/": 403}
+        assert running.ask("/simple/bulb/").status == 403
+        assert_upstream_is_shown(running, FAULTS["403"])
+
+
+def test_a_member_sees_what_its_server_sees(team):
+    team.index.add("lamp", wheel("lamp", "1.0"))
+    assert team.nodes["alice"].ask("/simple/lamp/").status == 200
+    team.index.switches.status = 403
+    assert team.nodes["alice"].ask("/simple/bulb/").status == 403
+    until(lambda: all(parts(running) == ["upstream"] for running in team.nodes.values()))
+
+
+def test_a_mirror_keeps_its_projects_if_upstream_lacks_everything(upstream, tmp_path):
+    dpip("mirror", "init", *MIRRORS["named"], DPIP_HOME=str(tmp_path)).check_returncode()
+    with node(tmp_path, "--index-url", upstream.url, **PROMPT) as running:
+        command(running, "mirror", "sync").check_returncode()
+        upstream.suffer(Fault(Switches(status=404), "", ""))
+        done, covered = sync_in_running_node(tmp_path, upstream)
+        assert (done.changed, covered.failing, covered.stored) == (0, 1, 1)
+
+
+def test_a_mirror_with_dependencies_fails_if_a_new_release_is_forbidden(tmp_path):
+    home = {"DPIP_HOME": str(tmp_path)}
+    dpip("mirror", "init", "--allow", "lamp", "--with-dependencies", **home).check_returncode()
+    with Denying() as index, node(tmp_path, "--index-url", index.url, **PROMPT) as running:
+        index.add("lamp", wheel("lamp", "1.0"), new := wheel("lamp", "2.0"))
+        index.statuses |= {f"/packages/{new.filename}{end}": 403 for end in ("", ".metadata")}
+        done = dpip("mirror", "sync", DPIP_INDEX_URL=index.url, **home)
+        assert (done.returncode, new.filename in done.stderr) == (1, True)
+        assert parts(running) == ["mirror"]
+
+
+def test_a_sync_that_cannot_read_its_rules_has_failed(upstream, tmp_path):
+    (tmp_path / "mirror.toml").write_text("[mirror]\nallow = [\n")
+    with node(tmp_path, "--index-url", upstream.url, **PROMPT) as running:
+        assert command(running, "mirror", "sync").returncode == 2
+        assert "mirror" in parts(running)

@@ -151,7 +151,7 @@ class ConfiguredIndex:
             client = await self.client()
             await self.health.fail_if_absent()
             fetched = await client.fetch(name, self.as_condition(known), insist=insist)
-        self.health.note_page()
+        self.health.note_page(name)
         if fetched.response is not None and not is_in_index(fetched.response.url, self.root):
             await self._note_redirect(name)
         return self.with_sender(fetched)

@@ -3,7 +3,8 @@
 A 403, or a notice in place of a page, says nothing about the index as a whole. Object stores deny
 the names that they lack, and a company's index denies what it has banned. But an expired login or
 a maintenance looks just the same. So after such an answer, upstream is asked for pages that it has
-sent before, and for its list of projects. If it sends none of them, it does not work.
+sent before, and if those are too few, for its list of projects. If it sends none of them, it does
+not work.
 
 The result is only shown, in the status and the metrics. No request is served differently for it.
 """
@@ -37,7 +38,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from dpip.cache.configured import ConfiguredIndex
-    from dpip.cache.pages.nearest import NearestPages
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.records import PageRecord
 
@@ -51,14 +51,12 @@ class CrossCheck:
     def __init__(
         self,
         upstream: ConfiguredIndex,
-        nearest: NearestPages,
         catalog: Catalog,
         *,
         is_private: Callable[[str], bool],
         first_delay: float,
     ) -> None:
         self._upstream = upstream
-        self._nearest = nearest
         self._catalog = catalog
         self._is_private = is_private
         self._delay = partial(backoff, first=first_delay, longest=max(first_delay, LONGEST_BACKOFF))
@@ -83,14 +81,21 @@ class CrossCheck:
     async def _check(self) -> DpipError | None:
         """Return the first error if upstream sends nothing that it should have."""
         doubt = self._upstream.health.doubt
-        if doubt is None or self._nearest.is_index_replaced:
+        if doubt is None:
             return None
         errors: list[DpipError] = []
         try:
-            for record in await asyncio.to_thread(self._known_pages):
+            records = await asyncio.to_thread(self._known_pages)
+            for record in records:
                 if (error := await self._request_page(record)) is None:
                     return None
                 errors.append(error)
+            denied = {record.name for record in records}
+            if isinstance(doubt, UpstreamUnavailable) and doubt.project:
+                denied.add(doubt.project)
+            if len(denied) > 1:
+                # A list may be open, or come from a cache, while no page does.
+                return errors[0]
             if await (await self._upstream.client()).lists_projects():
                 return None
             list_status = 200
@@ -100,7 +105,7 @@ class CrossCheck:
             return errors[0] if errors else error
         # An index need not have a list. Then one error counts only if the list is answered alike.
         first = errors[0] if errors else doubt
-        return first if len(errors) > 1 or _status_of(first) in {list_status, None} else None
+        return first if _status_of(first) in {list_status, None} else None
 
     async def _request_page(self, record: PageRecord) -> DpipError | None:
         """Return the error for a page, if any. Raises NoResponse, which all others would get."""
@@ -118,16 +123,19 @@ class CrossCheck:
 
     def _known_pages(self) -> list[PageRecord]:
         """Return some pages that upstream itself has sent, so it learns no name. Blocks."""
-        root = self._upstream.root
-        names = (
-            name
-            for name, _, source in self._catalog.page_names()
-            if source == DEFAULT_SOURCE
-            and not self._is_private(name)
-            and stored_page(self._catalog, root, name, is_pypi=False) is not Stored.NO_PAGE
+        root, last = self._upstream.root, self._upstream.health.last_page
+        # The page that has come last is the least likely to be denied by itself.
+        stored = dict.fromkeys([last, *(name for name, _, _ in self._catalog.page_names())])
+        records = (self._catalog.page_record(name) for name in stored if name is not None)
+        known = (
+            record
+            for record in records
+            if record is not None
+            and record.source == DEFAULT_SOURCE
+            and not self._is_private(record.name)
+            and stored_page(self._catalog, root, record.name, is_pypi=False) is not Stored.NO_PAGE
         )
-        records = map(self._catalog.page_record, islice(names, KNOWN_PAGES))
-        return [record for record in records if record is not None]
+        return list(islice(known, KNOWN_PAGES))
 
 
 def _status_of(error: DpipError) -> int | None:

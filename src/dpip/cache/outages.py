@@ -99,6 +99,8 @@ class HostHealth:
         """The last error that may concern one project, or all; None once a page has come."""
         self.has_doubt = asyncio.Event()
         """Set at each such error, for a task that finds out which it is."""
+        self.last_page: str | None = None
+        """The project whose page has come last."""
         self.general_failure: DpipError | None = None
         """The error that this task has got for all projects; None if the host works."""
         self.has_ever_answered = False
@@ -233,8 +235,9 @@ class HostHealth:
         self.doubt = error
         self.has_doubt.set()
 
-    def note_page(self) -> None:
+    def note_page(self, name: str) -> None:
         """Note that the index has sent a page, so it does not refuse all projects."""
+        self.last_page = name
         self.doubt = self.general_failure = None
         self.has_doubt.clear()
 

@@ -337,12 +337,13 @@ class IndexClient:
                 raise FileNotFound("the index has no list of projects")
             if response.status != 200:
                 raise _status_error(response.status, _headers(response), self._root)
-            if MEDIA_PREFIX in response.content_type:
-                return True
+            is_json = self._response(response, b"").is_json
             async for data in body(response, self._root):
                 start += data
                 if len(start) >= MAX_LIST_START:
                     break
+        if is_json:
+            return b'"projects"' in start
         return begins_project_list(start, without_credentials(self._root))
 
     @contextlib.asynccontextmanager
@@ -679,7 +680,9 @@ def _status_error(status: int, headers: Mapping[str, str], url: str) -> Upstream
     """Return the error for a status that the request should not have got."""
     if status in {401, 403, 407}:
         message = f"{url} denied access ({status})"
-        return AccessDenied(message, hint=HOW_TO_AUTHENTICATE, status=status)
+        denied = AccessDenied(message, hint=HOW_TO_AUTHENTICATE, status=status)
+        denied.project = _project_at(url)
+        return denied
     cause = _returned(status)
     if (seconds := requested_pause(status, headers)) is not None:
         return _busy(url, cause, seconds)

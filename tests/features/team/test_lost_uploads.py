@@ -51,6 +51,7 @@ def test_a_locked_install_after_a_restore(machine: Machine, tmp_path: Path) -> N
         machine.run(re.findall(r"`(dpip store pin .*?)`", refusal)[0])
         assert (machine.project / LOST.filename).read_bytes() == LOST.content
         machine.run(sync)
+        assert "stranger" not in machine.dpip("outdated", code=None).stdout
         machine.dpip("store", "unpin", LOST.filename)
         machine.run(sync, fails=True)
 

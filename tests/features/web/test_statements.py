@@ -289,7 +289,9 @@ def test_a_member_does_not_call_saved_what_came_from_its_server(team):
     assert "0 B saved this month (0 %); 0 B came from upstream, and 1 MB from" in page(
         alice, "/members"
     )
-    assert "0 B saved this month; 1 MB came from the team server" in team.run("alice", "status")
+    status = team.run("alice", "status")
+    assert "0 B saved this month; 1 MB came from the team server" in status
+    assert "from peers:" not in status
     metrics = alice.ask("/metrics").body.decode()
     assert 'dpip_served_bytes_total{source="peers"} 0.0' in metrics
     assert "dpip_savings_ratio 0.0" in metrics
@@ -352,4 +354,5 @@ def test_a_version_is_found_by_another_spelling(running_node, index):
     index.add("lamp", LAMP)
     download(running_node, index, "lamp")
     assert "lamp==1.0<" in page(running_node, "/project/lamp/1.0.0/")
-    assert running_node.ask("/project/lamp/1.0.1/").status == 404
+    for other in ("1.0.1", "9" * 5000):
+        assert running_node.ask(f"/project/lamp/{other}/").status == 404

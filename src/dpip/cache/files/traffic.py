@@ -122,8 +122,6 @@ class Traffic:
         rest = sum(sizes.values()) - cached - from_peers
         self.add(now, cache=cached, peers=from_peers, upstream=rest, **{reason.name: rest})
         if from_team := sizes.get("team", 0):
-            # The exchange counts what other peers send.
-            self.add(now, peer_files=int(not sizes.get("peer")), peer_received=from_team)
             self.add(now, team=from_team)
 
     def count_response(self, key: str, size: int, now: float) -> None:

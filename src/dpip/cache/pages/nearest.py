@@ -89,6 +89,7 @@ class NearestPages:
         if copy is not None and not copy.stale:
             # The team server reaches upstream, and has its files too.
             self._index.health.note_answer()
+            self._index.health.note_page(name)
             return copy
         # Otherwise each page of an install would wait for its own time-out.
         if takes_copy and self._index.health.is_down and (last := await self._last_copy(name)):

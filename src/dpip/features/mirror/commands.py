@@ -264,7 +264,8 @@ def _refuse_other_indexes(configured: mirror.ConfiguredMirror, config: Settings)
 
 def _sync(config: Settings, args: argparse.Namespace) -> int:
     limits = SyncLimits(workers=max(1, args.workers), recheck=args.recheck)
-    mirror.read(config.home)
+    with syncing.recording_failure(config.home):
+        mirror.read(config.home)
     warn_that_members_ignore_mirror_rules(config.home)  # The rules may have been written by hand.
     with syncing.sync_lock(config.home), _index_for_node(args.index_url):
         if args.follow is None:

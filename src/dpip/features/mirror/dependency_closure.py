@@ -187,6 +187,8 @@ def _resolve(
             ):
                 if not isinstance(outcome, Impossible):
                     add(outcome.pins, name, environment)
+                    # Else the mirror would pass for current while upstream refuses all new files.
+                    problems += (error for error in outcome.forbidden if error not in problems)
                 elif number == 0:
                     why = " ".join(outcome.explanation.lines)
                     problems.append(f"no solution for {root} on {name}: {why}")

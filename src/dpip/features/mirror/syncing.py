@@ -23,6 +23,7 @@ from dpip.features.mirror.mirror import (
     CLOSURE,
     LAST_SYNC,
     ConfiguredMirror,
+    NoMirror,
     fingerprint_of,
     read,
     scope_of,
@@ -160,7 +161,9 @@ def record_result(home: Path, done: SyncRound, covered: Coverage) -> Coverage:
     """Record a sync that has run to its end; return the coverage with the new history."""
     with Databases(home) as databases:
         failing = SyncQueue(databases.catalog).failing(1)
-        reasons = [f"{project.name}: {project.problem}" for project in failing]
+        # A project that has failed before may still be waiting for its next attempt.
+        state = "" if done.failed else " waits for a retry after"
+        reasons = [f"{project.name}{state}: {project.problem}" for project in failing]
         reasons += done.problems
         if not covered.complete:
             reasons.append("the mirror is incomplete")
@@ -173,6 +176,8 @@ def recording_failure(home: Path) -> Iterator[None]:
     """Record a sync as failed if the block raises a DpipError."""
     try:
         yield
+    except NoMirror:
+        raise
     except DpipError as error:
         # The disk may be the very reason.
         with contextlib.suppress(DpipError), Databases(home) as databases:

@@ -10,6 +10,7 @@ from prometheus_client.core import GaugeMetricFamily
 
 from dpip.base.handlers.requests import header
 from dpip.cache.files.restricted_files import PublicBlocks
+from dpip.cache.files.traffic import BytesBySource
 from dpip.features.peers.access import PeerAccess
 from dpip.features.peers.answers import ADD_PEER, REMOVE_PEER, PeerHealth, peer_json
 from dpip.features.peers.configuration import check_settings
@@ -209,7 +210,7 @@ class PeersService(Service, Explainer):
             "peers": len(peers),
             "peers_failing": sum(bool(peer.problem) for peer in peers),
             "files_from_peers": total["peer_files"],
-            "bytes_from_peers": total["peers"],
+            "bytes_from_peers": BytesBySource.of(total).peers,
             "peer_bytes_received": total["peer_received"],
             "files_from_deltas": total["delta_files"],
             "bytes_from_deltas": total["delta_size"],

@@ -114,7 +114,7 @@ class WebPages:
             is_blocked = isinstance(error, ProjectBlocked)
             view = "error", {"error": error, "status": status, "is_blocked": is_blocked}
             html = await self._render(request, visitor, view)
-        return self._response(request, status, headers, html.encode())
+        return self._response(request, status, headers, html.encode(errors="replace"))
 
     async def _page(self, request: Request, visitor: Visitor, path: list[str]) -> str:
         views = self._views

@@ -54,6 +54,8 @@ View = tuple[str, dict[str, Any]]
 VISITS, VISITS_PER_CLIENT = 8, 2
 """Pages that are made at once. Only they can queue work for the thread."""
 PAGE_SIZE = 40
+LONGEST_VERSION = 255
+"""No file name has a longer one, and Python refuses to read a number of many digits."""
 RECENT_PROJECTS = 6
 MAX_ROWS = 500
 """Members, or rules of one kind, on the page about the team; also the rows of "Required by"."""
@@ -167,7 +169,7 @@ class Views:
         """Show a release. A hidden project is answered like one that is not stored."""
         if not visitor.is_admitted:
             visitor.require_reader()
-        name = project_of(normalize(name))
+        name, version = project_of(normalize(name)), version[:LONGEST_VERSION]
         # An extended project may have nothing but uploads here, or this version only among them.
         pages = await self.run(self._visible, visitor, [name, uploads_of(name)])
         found = [await self.run(self._releases.read, page, version) for page in pages]

@@ -119,7 +119,6 @@ class Pages:
         )
         self.cross_check = CrossCheck(
             index.upstream,
-            self.nearest,
             stored.catalog,
             is_private=index.is_private,
             first_delay=settings.timeouts.upstream_check,

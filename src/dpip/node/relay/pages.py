@@ -151,7 +151,7 @@ class ToolClient(PageClient):
         if answer is IndexAnswer.PAGE:
             if root == self._defaults.roots[0]:
                 # Also with a login that only the tool has, after a first request without it.
-                self.health.note_page()
+                self.health.note_page(name)
             return received(response, known, root)
         failure = IndexFailure(response)
         if answer is not IndexAnswer.NO_PROJECT and self._nearest is not None:

@@ -150,7 +150,8 @@ class MetadataReader:
         except HttpFailure as error:
             if error.status not in DEAD_LINK:
                 raise
-            return self._unavailable("broken", error)
+            unavailable = self._unavailable("broken", error)
+            return msgspec.structs.replace(unavailable, is_forbidden=error.status == 403)
         except BadMetadata as error:
             return UnavailableFact("broken", error.message)
         # So far, BadMetadata has meant that the wrong bytes have arrived. From here on they are the

@@ -220,7 +220,7 @@ class UnavailableFact(msgspec.Struct, frozen=True):
     detail: str = ""
     """One line for the error message, such as the error of the last source that was tried."""
     is_forbidden: bool = False
-    """Whether an index has hidden the project, as with status 403, without asking for a login."""
+    """Whether an index has hidden the project or file, as with 403, without asking for a login."""
     error: DpipError | None = None
     """Ends the search if it needs this release, and can read no other file of it."""
 

@@ -64,6 +64,8 @@ class Solution(msgspec.Struct, frozen=True):
     """Lines for the user, such as about a yanked version."""
     environments: tuple[str, ...] = ()
     """Markers of the parts that were solved separately; empty if there was one part."""
+    forbidden: tuple[str, ...] = ()
+    """The errors for files that the index has forbidden, so that another release was taken."""
 
 
 class Impossible(msgspec.Struct, frozen=True):

@@ -73,7 +73,8 @@ class EnvironmentSearch:
         # A universal search sets the markers itself, once it has solved all environments.
         if self._request.keeps_markers and not self._request.universal:
             installed = self._with_markers(installed)
-        return Solution(installed, warnings(self.provider, self.decided, chosen_pins))
+        notes = warnings(self.provider, self.decided, chosen_pins)
+        return Solution(installed, notes, forbidden=_forbidden(self.provider.finder, chosen_pins))
 
     def _with_markers(self, installed: Sequence[Pin]) -> tuple[Pin, ...]:
         """Return the pins, each with the markers of the requirements that have led to it."""
@@ -163,6 +164,13 @@ def warnings(
     if not provider.finder.request.ignore_requires_python:
         messages += _refused_by_pip(provider.finder.environment.python, chosen_pins)
     return tuple(sorted(messages))
+
+
+def _forbidden(finder: CandidateFinder, chosen_pins: Sequence[Pin]) -> tuple[str, ...]:
+    """Return the errors of the releases that were skipped because their files are forbidden."""
+    found = filter(None, (finder.candidates(pin.name) for pin in chosen_pins))
+    failures = (failure for candidates in found for failure in candidates.skipped.values())
+    return tuple(failure.detail for failure in failures if failure.is_forbidden)
 
 
 def _refused_by_pip(python: str, chosen_pins: Sequence[Pin]) -> Iterator[str]:

@@ -42,6 +42,7 @@ from dpip.features.guard.rules import NoticeKind, Subject, short_line
 from dpip.simple.names import wheel_name
 from dpip.simple.page import Freshness, PageRequest
 from dpip.simple.routing import project_of
+from dpip.store.archives.owner_files import is_private_archive
 from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.file_records import BY_URL, UNVERIFIED
 from dpip.store.catalog.quarantine_keys import location_digest
@@ -121,8 +122,8 @@ class RulesJudge:
 
         # No index lists what the user has built from a local folder.
         unlisted = self._judge_sources([copy for copy in copies if not copy.may_be_own_build])
-        # What its source has just deleted or lost is no stranger's. It counts as blocked.
-        foreign = [found for found in unlisted if not self._judge_young_deletion(found.copy)]
+        # What its source has just deleted or lost is no stranger's. Unless pinned, it is blocked.
+        foreign = [found for found in unlisted if not self._is_vanished_upload(found.copy)]
         block_checks = [self._judge_blocks(copy, blocked_hashes.projects) for copy in copies]
         return [judgement for judgement in block_checks if judgement] + foreign
 
@@ -230,6 +231,15 @@ class RulesJudge:
         if all(notices) and (notice := next(iter(notices), None)):
             return Judgement(copy, Fault.BLOCKED, f"{notice.message}; {notice.hint}")
         return None
+
+    def _is_vanished_upload(self, copy: Copy) -> bool:
+        """Return whether a copy is of a private file that has left its page while it was young."""
+        files, home = _on_pages(self._candidate_files(copy)), self._core.settings.home
+        return bool(files) and all(
+            self._core.pages.young.has_vanished(file.project, file.filename, file.index_url)
+            and is_private_archive(home, file.key)
+            for file in files
+        )
 
     def _covering_quarantine(self, copy: Copy) -> Quarantine | None:
         """Return the quarantine that covers a copy, if any.

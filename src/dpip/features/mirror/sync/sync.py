@@ -44,7 +44,14 @@ from dpip.features.mirror.sync.plan import (
 from dpip.features.mirror.sync.queue import SyncQueue
 from dpip.simple.answers import LOGIN_HINT
 from dpip.simple.client import bypasses_caches, patiently
-from dpip.simple.repository import HostBusy, ProjectNotFound, UpstreamInvalid, UpstreamUnavailable
+from dpip.simple.repository import (
+    AccessDenied,
+    FileNotFound,
+    HostBusy,
+    ProjectNotFound,
+    UpstreamInvalid,
+    UpstreamUnavailable,
+)
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.catalog.tombstones import QUARANTINED
@@ -142,7 +149,7 @@ class Sync:
         self._limits = limits or SyncLimits()
         # For all projects together: one alone may have thousands of files.
         self._files = asyncio.Semaphore(self._limits.workers)
-        self._is_list_empty = False
+        self._is_list_empty = self._has_got_page = False
         self.round = SyncRound()
         self.notes: list[str] = []
         """Messages for the user that nobody has taken yet."""
@@ -277,6 +284,7 @@ class Sync:
             fetched = await self._fetch_page(one, known)
         except ProjectNotFound:
             return await self._missing_page(one, is_stored=record is not None)
+        self._has_got_page = True
         page, now = fetched.project, self._now()
         if page is None:
             if before is None or record is None:
@@ -314,6 +322,8 @@ class Sync:
         if is_stored and self._is_list_empty and self._catalog.file_urls(project.name):
             # An index that has lost its data must not empty its mirror.
             return "its page is missing, and upstream lists no project of this mirror"
+        if is_stored and not await self._shows_anything():
+            return "its page is missing, and upstream has shown no other page, and no list"
         # Upstream caches its list and its pages apart, so they can contradict each other for a
         # while. One 404 must not delete a project from the mirror.
         # Without a serial, the name may come from the rules alone, and be a typo.
@@ -329,6 +339,15 @@ class Sync:
             # If the list or the rules name it, the next sync follows it again.
             await asyncio.wrap_future(self._queue.remove(project.name))
         return ""
+
+    async def _shows_anything(self) -> bool:
+        """Return whether upstream has sent a page to this sync, or has a list of projects."""
+        if self._has_got_page or self._origin is None:
+            return True
+        try:
+            return await (await self._origin.client()).lists_projects()
+        except (FileNotFound, AccessDenied):
+            return False
 
     async def _note_change(self, name: str, files: Sequence[File]) -> None:
         def describe() -> str:
