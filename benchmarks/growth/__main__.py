@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import argparse
-import sys
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from benchmarks import growth
-from benchmarks.growth import busy, distant
-from benchmarks.growth.jobs import CONSTANT, PREPARE, STORIES, Row
+from benchmarks.growth import busy, distant, large_project
+from benchmarks.growth.jobs import CONSTANT, PREPARE, STORIES, Row, run_story, wanted_rows
 from benchmarks.growth.site import Cost, Site, new_site
 from tests.lib import programs
 from tests.lib.isolation import isolate
@@ -17,6 +16,7 @@ from tests.lib.isolation import isolate
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
+SIZES = (500, 5000)
 NOISE = 0.05
 """Seconds by which a row may grow and still count as constant."""
 
@@ -27,23 +27,9 @@ def measure(site: Site, texts: Sequence[str]) -> Iterator[tuple[Row, Cost]]:
     for story in STORIES:
         site.hold_node()
         steps = list(story(site)) if callable(story) else story
-        rows = [step for step in steps if isinstance(step, Row)]
-        wanted = [row for row in rows if not texts or any(text in row.label for text in texts)]
-        if not wanted:
-            continue
-        for step in steps[: steps.index(wanted[-1]) + 1] if texts else steps:
-            if not isinstance(step, Row):
-                step(site)
-            elif step not in wanted:
-                step.run(site)
-            else:
-                cost = site.measure(step.run)
-                print(f"{site.index.size}: {step.label} {_figures(cost)}", file=sys.stderr)
-                yield step, cost
-
-
-def _figures(cost: Cost) -> str:
-    return f"{cost.seconds:.3f} s, {cost.command_memory:.0f} and {cost.node_memory:.0f} MiB"
+        if wanted := wanted_rows(steps, texts):
+            last = steps.index(wanted[-1]) + 1 if texts else None
+            yield from run_story(site, steps[:last], wanted)
 
 
 def line(row: Row, small: Cost, large: Cost, factor: float) -> str:
@@ -84,15 +70,21 @@ def main() -> None:
         description=growth.__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("texts", nargs="*", metavar="TEXT", help="only rows that contain one")
-    parser.add_argument("--part", choices=["growth", "busy", "distant"], default="growth")
-    parser.add_argument("--sizes", type=int, nargs=2, default=[500, 5000], metavar="PROJECTS")
+    parts = ["growth", "busy", "distant", "project"]
+    parser.add_argument("--part", choices=parts, default="growth")
+    parser.add_argument(
+        "--sizes", type=int, nargs="+", metavar="PROJECTS", help="two; any number for `project`"
+    )
     parser.add_argument("--homes", type=Path, default=programs.bench_data_folder() / "homes")
     args = parser.parse_args()
     isolate()
-    if args.part == "growth":
-        print_growth(args.sizes, args.homes, args.texts)
+    sizes = args.sizes or (large_project.SIZES if args.part == "project" else SIZES)
+    if args.part == "project":
+        large_project.print_tables(sizes, args.texts)
+    elif args.part == "growth":
+        print_growth(sizes, args.homes, args.texts)
     elif args.part == "busy":
-        with new_site(args.sizes[1], args.homes) as site:
+        with new_site(sizes[-1], args.homes) as site:
             busy.print_table(site, args.texts)
     else:
         distant.print_table()

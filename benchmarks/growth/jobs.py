@@ -6,11 +6,12 @@ The stories share one home, so those that change it most come last.
 from __future__ import annotations
 
 import json
+import sys
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from benchmarks.growth.homes import BUILDS, WIDE, cached_name
-from benchmarks.growth.site import URL, Site
+from benchmarks.growth.site import URL, Cost, Site
 from tests.lib.asking import ask
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.nodes import AnyNode
@@ -18,7 +19,7 @@ from tests.lib.uploading import upload
 from tests.lib.wheels import wheel
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable, Iterator, Sequence
 
 CONSTANT = "constant"
 FILES, PROJECTS, UPLOADS, BLOCKS = "all files", "all projects", "all uploads", "all blocks"
@@ -59,6 +60,30 @@ class Row:
     def label(self) -> str:
         shown = self.what.replace("{", "").replace("}", "")
         return f"`{shown}`, {self.note}" if self.note else f"`{shown}`"
+
+
+def wanted_rows(steps: Sequence[Step], texts: Sequence[str]) -> list[Row]:
+    """Return the rows that contain one of `texts`; without any, all rows."""
+    rows = [step for step in steps if isinstance(step, Row)]
+    return [row for row in rows if not texts or any(text in row.label for text in texts)]
+
+
+def run_story(
+    site: Site, steps: Sequence[Step], wanted: Sequence[Row]
+) -> Iterator[tuple[Row, Cost]]:
+    """Run all steps, and yield what the wanted rows cost."""
+    for step in steps:
+        if not isinstance(step, Row):
+            step(site)
+        elif step not in wanted:
+            step.run(site)
+        else:
+            cost = site.measure(step.run)
+            memory = f"{cost.command_memory:.0f} and {cost.node_memory:.0f} MiB"
+            print(
+                f"{site.index.size}: {step.label} {cost.seconds:.3f} s, {memory}", file=sys.stderr
+            )
+            yield step, cost
 
 
 def command(line: str, needs: str = CONSTANT, note: str = "", *, save: str = "") -> Row:
