@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING
 from packaging.version import InvalidVersion, Version
 
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
-from dpip.simple.names import split_filename, wheel_name
+from dpip.simple.names import split_filename, version_in, wheel_name
 
 if TYPE_CHECKING:
-    from collections.abc import Hashable, Sequence
+    from collections.abc import Callable, Hashable, Iterable, Sequence
 
 _SAFE = re.compile(r"[A-Za-z0-9][A-Za-z0-9._+!-]{0,254}")
 # `|(?!)` matches nothing. Without it, Python before 3.11.5 misreads possessive groups.
@@ -49,6 +49,29 @@ def parse_version(text: str) -> Version | None:
         return Version(text)
     except InvalidVersion:
         return None
+
+
+def release_filter(project: str, versions: Iterable[str]) -> Callable[[str], bool]:
+    """Return a fast test that is false only for the names of files of other versions.
+
+    Only the numbers count, so `2.0` admits all that pip takes for `==2.0`, and also `2.0.0rc1`.
+    """
+    wanted = {None, *map(_release_numbers, versions)}
+
+    def may_be_wanted(filename: str) -> bool:
+        if filename.endswith(".whl"):
+            return _release_numbers(filename.partition("-")[2].partition("-")[0]) in wanted
+        # The version in the name of an old source archive depends on the project that is expected.
+        readings = version_in(filename), version_in(filename, project)
+        return not wanted.isdisjoint(map(_release_numbers, readings))
+
+    return may_be_wanted
+
+
+@lru_cache(maxsize=4096)
+def _release_numbers(text: str) -> Version | None:
+    version = parse_version(text)
+    return version and Version(version.base_version)
 
 
 def is_distribution_of(filename: str, project: str) -> bool:

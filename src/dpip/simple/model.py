@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Protocol
 
 import msgspec
 
@@ -18,7 +18,10 @@ from dpip.base.packages.hashes import checked_hashes
 from dpip.simple.names import NAME_PATTERN, normalize, version_in
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Callable, Iterable, Sequence
+
+    ChooseFiles = Callable[[Sequence["Link"]], Iterable[bool]]
+    """Says for each link of a page whether its file is wanted."""
 
 MEDIA_PREFIX = "application/vnd.pypi.simple."
 """Start of the media types of pages (PEP 691)."""
@@ -114,6 +117,20 @@ class File(msgspec.Struct, frozen=True, gc=False):
     def is_wheel(self) -> bool:
         """Whether the file name is that of a wheel."""
         return self.filename.endswith(".whl")
+
+
+class Link(Protocol):
+    """What can be read of a file without decoding its entry on a page."""
+
+    @property
+    def filename(self) -> str:
+        """The name of the file, without percent-encoding."""
+        ...
+
+    @property
+    def sha256(self) -> str | None:
+        """The SHA-256 of the file in lower case; None unless it is certain."""
+        ...
 
 
 class DroppedFile(msgspec.Struct, frozen=True):

@@ -29,7 +29,7 @@ from dpip.simple.repository import UpstreamInvalid
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Iterator, Sequence
 
-    from dpip.simple.model import File, Project, ProjectEntry
+    from dpip.simple.model import ChooseFiles, File, Project, ProjectEntry
 
 log = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -223,18 +223,20 @@ class PageResponse(msgspec.Struct, frozen=True, dict=True):
         """Return all that it takes to answer "not modified"."""
         return msgspec.structs.replace(self, body=b"", etag_of_body=self.own_etag)
 
-    def with_files_named(self, filename: str) -> PageResponse:
-        """Return the response with the files called `filename`, and few others.
-
-        That decodes much faster. The name is a decoded one, such as `lamp-1.0+cpu.tar.gz`.
-        """
+    def with_chosen_files(self, choose: ChooseFiles) -> PageResponse:
+        """Return the response with the chosen files, and few others. That decodes much faster."""
         codec = json_codec if self.is_json else html_codec
-        return msgspec.structs.replace(self, body=codec.with_files_named(self.body, filename))
+        return msgspec.structs.replace(self, body=codec.with_chosen_files(self.body, choose))
+
+    def with_files_named(self, filename: str) -> PageResponse:
+        """Return `with_chosen_files` for one decoded name, such as `lamp-1.0+cpu.tar.gz`."""
+        return self.with_chosen_files(lambda links: [link.filename == filename for link in links])
 
     def without_other_hashes(self, start: str) -> PageResponse:
-        """Return the response with the files whose SHA-256 may begin with `start`; all, if HTML."""
-        body = json_codec.without_other_hashes(self.body, start) if self.is_json else self.body
-        return msgspec.structs.replace(self, body=body)
+        """Return the response with the files whose SHA-256 may begin with `start`."""
+        return self.with_chosen_files(
+            lambda links: [(link.sha256 or start).startswith(start) for link in links]
+        )
 
     def decode(self, name: str) -> Project:
         """Return the page of the project `name`, with absolute URLs. Raises UpstreamInvalid."""

@@ -14,6 +14,7 @@ from tests.lib import interpreters, programs
 from tests.lib.wheels import Archive, _metadata, tar_bytes, wheel, wheel_bytes
 
 from dpip.features.prefetch.reading.pythons import Pythons, minor
+from dpip.home import Home
 from dpip.tools import package_tool
 
 if TYPE_CHECKING:
@@ -172,6 +173,23 @@ def test_the_environment_of_a_project_in_a_folder_named_bin(
     machine.write({"bin/requirements.txt": "lamp"})
     machine.run(f"python{OLD} -m venv --without-pip bin/.venv")
     assert f"stored for Python {OLD}" in machine.dpip("prefetch", "bin").stdout
+
+
+def test_files_of_a_guess_that_cannot_be_stored_fail_no_prefetch(
+    machine: Machine, index: FixtureIndex
+) -> None:
+    of_guess = compiled("lamp", MIDDLE)
+    index.add("lamp", of_guess, compiled("lamp", NEW))
+    machine.write({"requirements.txt": "lamp", ".python-version": MIDDLE})
+    machine.dpip("node", "start")
+    # A file in the place of its folder: permissions would not stop root.
+    home = Home(Path(machine.json("status")["home"]))
+    folder = home.whole_archives / of_guess.sha256[:2] / of_guess.sha256
+    folder.parent.mkdir(parents=True, exist_ok=True)
+    folder.touch()
+    lines = machine.dpip("prefetch").stdout.splitlines()
+    assert lines[0] == f"requirements.txt: stored for Python {NEW} (from PATH): 1 file"
+    assert any(line.startswith(f"Not stored for Python {MIDDLE}") for line in lines)
 
 
 def test_a_guess_fails_neither_a_prefetch_nor_a_snapshot(

@@ -11,10 +11,14 @@ from tests.features.snapshots.exporting import export
 from tests.lib.fixture_index import FixtureIndex
 from tests.lib.machine import Machine
 from tests.lib.nodes import Done, dpip, node
+from tests.lib.stand_ins import recorded_calls
 from tests.lib.wheels import wheel
 
+from dpip.archives.store import LocalArchives
+from dpip.features.snapshots import importing
 from dpip.features.snapshots.importing import MissingBlocks, roots_of
 from dpip.ipfs import car
+from dpip.ipfs.unixfs import nodes
 
 pytestmark = pytest.mark.process
 LAMP, NEW_LAMP = wheel("lamp", "1.0"), wheel("lamp", "2.0")
@@ -149,3 +153,30 @@ def test_an_update_that_goes_back_outlives_the_files_before_it(tmp_path: Path) -
     assert "not stored here" not in snapshot(site, "show", back).stderr
     snapshot(site, "remove", back)
     assert json.loads(snapshot(site, "list", "--json").stdout) == []
+
+
+@pytest.mark.parametrize("count", [3, 30])
+def test_an_update_costs_only_the_projects_that_it_changes(tmp_path: Path, count: int) -> None:
+    others = [wheel(f"desk{number}", "1.0") for number in range(count)]
+    base = export(tmp_path / "a.car", [*others, LAMP])
+    export(tmp_path / "b.car", [*others, NEW_LAMP], since=tmp_path / "a.car")
+    snapshot(tmp_path / "site", "use", tmp_path / "a.car")
+    with (
+        recorded_calls(importing, "read_metadata") as verified,
+        recorded_calls(LocalArchives, "put") as stored,
+        recorded_calls(nodes, "read") as decoded,
+    ):
+        used = snapshot(tmp_path / "site", "use", tmp_path / "b.car", "--json")
+    assert [call[1] for call in verified] == [call[3] for call in stored] == [NEW_LAMP.filename]
+    assert sum(call[0] == base.root for call in decoded) <= 5
+    assert json.loads(used.stdout)["imported"] == sorted(
+        archive.filename for archive in (*others, NEW_LAMP)
+    )
+
+
+def test_an_update_is_refused_if_an_archive_of_its_base_is_gone(tmp_path: Path) -> None:
+    export(tmp_path / "a.car", [DESK, LAMP])
+    export(tmp_path / "b.car", [DESK, NEW_LAMP], since=tmp_path / "a.car")
+    snapshot(tmp_path / "site", "use", tmp_path / "a.car")
+    next((tmp_path / "site").rglob(DESK.filename)).unlink()
+    assert DESK.filename in snapshot(tmp_path / "site", "use", tmp_path / "b.car", code=1).stderr

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 from dataclasses import replace
+from functools import cached_property
 from typing import TYPE_CHECKING, Annotated
 from urllib.parse import unquote, urlsplit
 
@@ -32,6 +33,7 @@ from dpip.store.catalog.digest_paths import split_claim, with_claim
 
 if TYPE_CHECKING:
     from dpip.ipfs import CID, Blockstore
+    from dpip.ipfs.codecs.dagpb import Link
     from dpip.simple.model import File, Project
 
 SCHEME = "ipfs://"
@@ -63,6 +65,32 @@ def find_project(store: Blockstore, root: CID, name: str) -> CID:
                 reason = f"it is below simple/, so the index is that folder, {link.cid}"
                 raise _unreadable(name, reason) from None
         raise
+
+
+class ProjectFolders:
+    """The directories of the projects in an index, whose root is decoded only once."""
+
+    def __init__(self, store: Blockstore, root: CID) -> None:
+        self._store = store
+        self.root = root
+
+    def find(self, name: str) -> CID:
+        """Do what `find_project` does."""
+        # Both another spelling and a folder `simple` are rare, and take a search.
+        if (links := self._links) is not None and "simple" not in links:
+            if name not in links:
+                raise NoLink(f'no link named "{name}" under {self.root}')
+            if links[name].name == name:
+                return links[name].cid
+        return find_project(self._store, self.root, name)
+
+    @cached_property
+    def _links(self) -> dict[str, Link] | None:
+        """The entries of the root by normalized name; None if it has shards, which are small."""
+        entry = unixfs.load(self._store, self.root)
+        if entry.kind is not Kind.DIRECTORY:
+            return None
+        return {normalize(link.name): link for link in reversed(entry.links)}
 
 
 def _has_directory(store: Blockstore, folder: CID, name: str) -> bool:
@@ -106,12 +134,12 @@ def decode(store: Blockstore, name: str, filename: str, cid: CID) -> Project:
     return replace(page, files=files, versions=versions_of(files))
 
 
-def read_page(store: Blockstore, root: CID, name: str) -> Project:
+def read_page(store: Blockstore, root: CID, name: str, folder: CID | None = None) -> Project:
     """Return the page of a project, with links that begin with `SCHEME`.
 
-    Raises UpstreamInvalid, and the errors of `find_project`.
+    `folder` is its directory, if known. Raises UpstreamInvalid, and the errors of `find_project`.
     """
-    folder = find_project(store, root, name)
+    folder = folder or find_project(store, root, name)
     filename, cid = next(iter(pages_in(store, folder, name).items()))
     page = decode(store, name, filename, cid)
     digests = _digests(store, name, cid) if filename == JSON_PAGE else {}

@@ -37,7 +37,7 @@ from dpip.features.published.commands.serving import plan_serving
 from dpip.features.published.exits import NotPublic
 from dpip.features.published.following import reading
 from dpip.features.published.indexes import Subscription
-from dpip.features.published.project_page import read_page
+from dpip.features.published.project_page import ProjectFolders, read_page
 from dpip.features.servers import pin_commands
 from dpip.features.snapshots.checks import check_private_names
 from dpip.features.snapshots.common import (
@@ -205,7 +205,7 @@ def _use(config: Settings, args: argparse.Namespace) -> None:
     )
     order = map(Subscription.parse, following.follow(config, wanted, args))
     for earlier in takewhile(lambda one: not one.is_same(wanted), order):
-        _warn_if_hidden(config, public, earlier)
+        _warn_if_hidden(config, wanted.root, public, earlier)
     following.serve(config, args.serve, f"dpip snapshot use {wanted.root}")
     answer: dict[str, Any] = {
         "root": wanted.root,
@@ -219,11 +219,13 @@ def _use(config: Settings, args: argparse.Namespace) -> None:
     print_result(answer, format_cids(wanted.root, private_root), as_json=args.json)
 
 
-def _warn_if_hidden(config: Settings, files: Sequence[SnapshotFile], earlier: Subscription) -> None:
+def _warn_if_hidden(
+    config: Settings, root: str, files: Sequence[SnapshotFile], earlier: Subscription
+) -> None:
     """Say if an index with a higher priority keeps tools from the files of a snapshot."""
     if earlier.only:
         reason = " and is used with --only, so it hides this snapshot's releases of its projects"
-    elif names := _with_other_content(config, files, earlier):
+    elif names := _with_other_content(config, root, files, earlier):
         reason = f", and has other content for {printable(short_list(names))}"
     else:
         return
@@ -234,9 +236,9 @@ def _warn_if_hidden(config: Settings, files: Sequence[SnapshotFile], earlier: Su
 
 
 def _with_other_content(
-    config: Settings, files: Sequence[SnapshotFile], other: Subscription
+    config: Settings, root: str, files: Sequence[SnapshotFile], other: Subscription
 ) -> list[str]:
-    """Return the names of those files that another snapshot has with different hashes."""
+    """Return the names of those files of a snapshot that another one has with different hashes."""
     if not other.root:
         return []
     # For the branch of a repository, the last import counts.
@@ -245,10 +247,21 @@ def _with_other_content(
     }
     listed: list[File] = []
     with ipfs_content.opened(config) as blocks:
+        ours = ProjectFolders(blocks, CID.parse(root))
+        theirs = ProjectFolders(blocks, CID.parse(other.root))
         for project in {file.project for file in files}:
             with contextlib.suppress(IpfsError, UpstreamInvalid):
-                listed += read_page(blocks, CID.parse(other.root), project).files
+                folder = theirs.find(project)
+                if not _has_folder(ours, project, folder):
+                    listed += read_page(blocks, theirs.root, project, folder).files
     return sorted(x.filename for x in listed if hashes.get(x.filename, x.sha256) != x.sha256)
+
+
+def _has_folder(folders: ProjectFolders, project: str, folder: CID) -> bool:
+    """Return whether a snapshot is known to have this very directory for a project."""
+    with contextlib.suppress(IpfsError, UpstreamInvalid):
+        return folders.find(project) == folder
+    return False
 
 
 def _files_if_readable(config: Settings, address: str, root: str) -> list[SnapshotFile]:
@@ -273,7 +286,7 @@ def _import(
     with (
         opened(config.home) as archives,
         Databases(config.home) as databases,
-        verified_file(path, archives, databases, quiet=args.quiet) as index,
+        verified_file(path, archives, databases, quiet=args.quiet, trusts_base=True) as index,
         Progress("storing", unit="B", quiet=args.quiet) as storing,
     ):
         _check_private(path, index.private, databases, is_wanted=args.include_private)

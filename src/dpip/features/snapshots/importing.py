@@ -8,7 +8,8 @@ An index may have no path but those that its JSON pages list: `dpip snapshot sho
 approval, while a tool that uses a gateway reads the HTML pages, and can ask for any path. Its
 blocks can still carry bytes that no path leads to, as any archive can.
 
-Blocks that the file lacks may be in the home: an update leaves out those of its base.
+Blocks that the file lacks may be in the home: an update leaves out those of its base. A project
+whose directory is that of an imported base has been verified and stored, and is only listed.
 """
 
 from __future__ import annotations
@@ -18,10 +19,10 @@ import hashlib
 import shutil
 import tempfile
 import time
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from itertools import islice
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base.errors import DiskFull, DpipError
 from dpip.base.git.sources import is_repository_archive
@@ -46,12 +47,13 @@ from dpip.simple.filenames import is_safe_filename
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize
 from dpip.simple.repository import UpstreamInvalid
+from dpip.store.archives.pin_names import import_pin
 from dpip.store.catalog.file_records import record_on_disk
 from dpip.store.catalog.records import ArchiveRecord
 from dpip.store.catalog.tombstones import QUARANTINED
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator
+    from collections.abc import Collection, Iterator, Mapping
     from typing import BinaryIO
 
     from dpip.cache.files.restricted_files import PrivateFiles
@@ -100,15 +102,39 @@ class VerifiedIndex:
     blocks: Blockstore
     is_whole: bool = True
     """False if the home has supplied blocks that the file lacks."""
+    unchanged: Mapping[str, CID] = field(default_factory=dict)
+    """The directories of the public projects that the home has from the base. Nothing of them is
+    in the scratch folder."""
+
+    @property
+    def new_public(self) -> list[VerifiedFile]:
+        """The public files of the projects that are not `unchanged`."""
+        return [verified for verified in self.public if verified.file.project not in self.unchanged]
+
+    def skipped_blocks(self) -> set[bytes]:
+        """Return the multihashes of the `unchanged` directories."""
+        return {directory.multihash for directory in self.unchanged.values()}
+
+
+class _KnownProject(NamedTuple):
+    """A project that an earlier import has verified and stored."""
+
+    directory: CID
+    listed: list[Listed]
 
 
 @contextlib.contextmanager
 def verified(
-    path: Path, archives: Archives, private_files: PrivateFiles, progress: ShowProgress
+    path: Path,
+    archives: Archives,
+    private_files: PrivateFiles,
+    progress: ShowProgress,
+    base: CID | None = None,
 ) -> Iterator[VerifiedIndex]:
     """Verify a CAR file, and unpack its archives; those that are left are deleted in the end.
 
     The home's private files do not stand in for missing blocks, because a file can name any hash.
+    What the file shares with its `base` is not verified again, if the home has imported that.
     Raises BadSnapshot, DiskFull, HomeNotWritable, and OSError for the file.
     """
     scratch = archives.files.scratch
@@ -120,26 +146,70 @@ def verified(
         with disk_errors(scratch):
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory("", "import-", scratch)))
         blocks = file_blocks(path, source, stored)
+        first, *second = (root.to_v1() for root in blocks.roots)
+        known = _unchanged(path, blocks, base, archives, private_files) if base else {}
+        listings = [_listed(path, blocks, blocks.roots[0], known)]
+        listings += (_listed(path, blocks, root) for root in blocks.roots[1:])
         public, *private = (
             [
                 VerifiedFile(file, cid, metadata, inside(folder, f"{file.sha256}-{cid}"))
-                for file, cid, metadata in _listed(path, blocks, root)
+                for file, cid, metadata in listing
             ]
-            for root in blocks.roots
+            for listing in listings
         )
-        first, *second = (root.to_v1() for root in blocks.roots)
         index = VerifiedIndex(
-            first, next(iter(second), None), public, next(iter(private), []), blocks
+            first,
+            next(iter(second), None),
+            public,
+            next(iter(private), []),
+            blocks,
+            unchanged={name: project.directory for name, project in known.items()},
         )
         _unpack_all(path, index, folder, progress)
         with blaming(path, "a page"):
             unpacked = {each.cid.multihash for each in (*index.public, *index.private)}
+            unpacked |= index.skipped_blocks()
             for root in blocks.roots:
                 for _ in walk(blocks, root, unpacked):
                     pass
         if blocks.damage is not None:
             raise BadSnapshot(f"{path} is damaged: {blocks.damage}")
         yield replace(index, is_whole=not from_home)
+
+
+def _unchanged(
+    path: Path,
+    blocks: car.FileBlockstore,
+    base: CID,
+    archives: Archives,
+    private_files: PrivateFiles,
+) -> dict[str, _KnownProject]:
+    """Return the public projects that are as in an imported base, and still have their archives."""
+    if not any(name.startswith(import_pin(base).name) for name in archives.pins.names_of(base)):
+        return {}
+    budgeted = _with_one_budget(blocks)
+    of_base = _root_entries(path, budgeted, base)
+    projects = {}
+    for name, directory in _projects_among(_root_entries(path, budgeted, blocks.roots[0])):
+        if of_base.get(name) != directory:
+            continue
+        with blaming(path, f"the page of {name}"):
+            entries = _entries(budgeted, directory)
+            page = _json_page(path, budgeted, name, entries)
+        listed: list[Listed] = []
+        for file in page.files:
+            sha256 = file.sha256 or ""
+            archive = archives.find(sha256)
+            if not (archive and archives.has(sha256, file.filename)) or private_files.is_private(
+                sha256
+            ):
+                break
+            metadata = entries.get(f"{file.filename}.metadata")
+            stored = SnapshotFile(name, file.filename, sha256, archive.size)
+            listed.append((stored, entries[file.filename], metadata))
+        else:
+            projects[name] = _KnownProject(directory, listed)
+    return projects
 
 
 def file_blocks(path: Path, source: BinaryIO, stored: Blockstore) -> car.FileBlockstore:
@@ -221,13 +291,21 @@ def _with_one_budget(blocks: Blockstore) -> BudgetedBlockstore:
     return BudgetedBlockstore(ObservedBlockstore(blocks, earn_if_new), budget)
 
 
-def _listed(path: Path | CID, blocks: Blockstore, root: CID) -> list[Listed]:
+def _listed(
+    path: Path | CID,
+    blocks: Blockstore,
+    root: CID,
+    known: Mapping[str, _KnownProject] | None = None,
+) -> list[Listed]:
     """Return the files on the pages of an index, which has no others. Errors name `path`."""
     blocks = _with_one_budget(blocks)
     entries = _root_entries(path, blocks, root)
     listed: list[Listed] = []
     for name, directory in _projects_among(entries):
-        listed += _of_project(path, blocks, name, directory)
+        if known and name in known:
+            listed += known[name].listed
+        else:
+            listed += _of_project(path, blocks, name, directory)
         _check_count(path, len(listed))
     files = [file for file, *_ in listed]
     with blaming(path, "the list of seed packages"):
@@ -336,7 +414,7 @@ def _forged(path: Path | CID, reason: str) -> BadSnapshot:
 
 
 def _unpack_all(path: Path, index: VerifiedIndex, folder: Path, progress: ShowProgress) -> None:
-    everything = [*index.public, *index.private]
+    everything = [*index.new_public, *index.private]
     total, done = sum(each.file.size for each in everything), 0
     if total > shutil.disk_usage(folder).free:
         raise DiskFull(f"no space left in {folder.parent} for the {total / 1e6:.1f} MB of {path}")
@@ -389,9 +467,10 @@ def store_index(
     progress: ShowProgress,
 ) -> None:
     """Store and pin the public index of a CAR file. Raises the errors of the content store."""
-    total, done, stored = sum(each.file.size for each in index.public), 0, set[bytes]()
+    new, stored = index.new_public, index.skipped_blocks()
+    total, done = sum(verified.file.size for verified in new), 0
     archives.claims.add(verified.file.filename for verified in index.public)
-    for each in index.public:
+    for each in new:
         progress(total, done)
         _store_archive(archives, catalog, each)
         archive = archives.add(each.file.sha256, split=False)

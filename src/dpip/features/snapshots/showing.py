@@ -1,6 +1,6 @@
 """`dpip snapshot show`: check a snapshot, and list its files, or what an update changes.
 
-`dpip snapshot use` makes the same checks.
+`dpip snapshot use` makes the same checks, except for what an earlier import has checked.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ from dpip.features.snapshots.common import (
     summary_of,
 )
 from dpip.features.snapshots.importing import BadSnapshot, MissingBlocks, files_of, verified
-from dpip.features.snapshots.updates import SnapshotListing, check_blocks, read_update
+from dpip.features.snapshots.updates import SnapshotListing, base_of, check_blocks, read_update
 from dpip.ipfs import CID
 from dpip.simple.filenames import is_distribution_of
 from dpip.store.archives.content_store import NotInStore, opened, with_file_errors
@@ -124,13 +124,14 @@ def _check_file(
 
 @contextlib.contextmanager
 def verified_file(
-    path: Path, archives: Archives, databases: Databases, *, quiet: bool
+    path: Path, archives: Archives, databases: Databases, *, quiet: bool, trusts_base: bool = False
 ) -> Iterator[VerifiedIndex]:
     """Verify the file of a snapshot, and show the progress. See `verified`."""
     private_files = PrivateFiles.of(databases, archives)
     with with_file_errors(), Progress("verifying", unit="B", quiet=quiet) as progress:
         try:
-            with verified(path, archives, private_files, progress.show) as index:
+            base = base_of(path) if trusts_base else None
+            with verified(path, archives, private_files, progress.show, base) as index:
                 yield index
         except MissingBlocks:
             update = read_update(path)

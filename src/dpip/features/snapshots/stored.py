@@ -16,7 +16,7 @@ from dpip.features.private.packages import PrivatePackages
 from dpip.features.published import ipfs_content
 from dpip.features.published.following import snapshot_rules as rules
 from dpip.features.published.indexes import Subscription
-from dpip.features.published.project_page import find_project, is_snapshot, read_page
+from dpip.features.published.project_page import ProjectFolders, is_snapshot, read_page
 from dpip.features.snapshots.snapshot import seeds_of
 from dpip.ipfs import CID
 from dpip.ipfs.errors import IpfsError
@@ -74,6 +74,8 @@ def open_snapshots(settings: Settings) -> Iterator[StoredSnapshots]:
         return
     with ipfs_content.opened(settings) as blocks, Databases(settings.home) as databases:
         routes = databases.routes()
+        folders_in = cache(partial(ProjectFolders, blocks))
+        seeds_in = cache(partial(seeds_of, blocks))
 
         def files_of(snapshots: Sequence[Subscription], name: str) -> list[File]:
             source = routes.source_of(name)
@@ -86,11 +88,11 @@ def open_snapshots(settings: Settings) -> Iterator[StoredSnapshots]:
                 # The snapshot may lack the project, or the home this part of the snapshot.
                 with suppress(IpfsError, UpstreamInvalid):
                     root = CID.parse(snapshot.root)
-                    find_project(blocks, root, name)
+                    folder = folders_in(root).find(name)
                     # With --only, even a page that cannot be read hides the later snapshots.
                     with suppress(IpfsError, UpstreamInvalid):
-                        files += read_page(blocks, root, name).files
-                    if snapshot.only and name not in seeds_of(blocks, root):
+                        files += read_page(blocks, root, name, folder).files
+                    if snapshot.only and name not in seeds_in(root):
                         break
             return files
 

@@ -144,17 +144,28 @@ def read_update(path: Path) -> Update | None:
     """Return what a file says of itself; None if it names no base. Raises BadSnapshot, OSError."""
     with path.open("rb") as source:
         blocks = file_blocks(path, source, MemoryBlockstore())
-        if blocks.last is None or blocks.last.codec != _JSON:
+        if not (base_roots := _named_base(path, blocks)):
             return None
-        with blaming(path, "the name of its base"):
-            try:
-                named = msgspec.json.decode(blocks.get(blocks.last), type=_LastBlock).base
-            except (msgspec.DecodeError, ValueError, RecursionError):
-                named = []
-            if len(named) not in {1, 2}:
-                raise BadSnapshot(f"{path} is damaged: the name of its base is invalid")
-            base_roots = [CID.parse(text) for text in named]
         return Update(_listing(path, blocks, blocks.roots), _listing(path, blocks, base_roots))
+
+
+def base_of(path: Path) -> CID | None:
+    """Return the public root that a file names as its base, if any. Raises BadSnapshot, OSError."""
+    with path.open("rb") as source:
+        return next(iter(_named_base(path, file_blocks(path, source, MemoryBlockstore()))), None)
+
+
+def _named_base(path: Path, blocks: car.FileBlockstore) -> list[CID]:
+    if blocks.last is None or blocks.last.codec != _JSON:
+        return []
+    with blaming(path, "the name of its base"):
+        try:
+            named = msgspec.json.decode(blocks.get(blocks.last), type=_LastBlock).base
+        except (msgspec.DecodeError, ValueError, RecursionError):
+            named = []
+        if len(named) not in {1, 2}:
+            raise BadSnapshot(f"{path} is damaged: the name of its base is invalid")
+        return [CID.parse(text) for text in named]
 
 
 def pin_of_file(path: Path) -> ContentPin:

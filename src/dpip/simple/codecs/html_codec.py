@@ -9,13 +9,13 @@ from __future__ import annotations
 
 import re
 from html import escape, unescape
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
 
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
 from dpip.base.http.urls import filename_in
-from dpip.base.packages.hashes import InvalidHash, hashes_in_fragment
+from dpip.base.packages.hashes import InvalidHash, hashes_in_fragment, is_sha256
 from dpip.simple.codecs.json_codec import absolute, check_version
 from dpip.simple.model import (
     DroppedFile,
@@ -31,6 +31,8 @@ from dpip.simple.repository import UpstreamInvalid
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
+
+    from dpip.simple.model import ChooseFiles
 
 _DROPPED_VERSIONS = "dpip:dropped-versions"
 """The name of the `meta` element for `dropped_versions`, which are separated by spaces."""
@@ -232,13 +234,25 @@ _PLAIN_LINK = re.compile(
 )
 
 
-def with_files_named(body: bytes, filename: str) -> bytes:
-    """Return a page without the links to other archives. Unusual markup stays."""
+class _Link(NamedTuple):
+    filename: str
+    sha256: str | None
+    span: tuple[int, int]
 
-    def kept(link: re.Match[bytes]) -> bytes:
-        if not link[1].isascii():
-            return link[0]  # its meaning depends on the charset of the page
-        name = filename_in(_unescape(link[1].decode()))
-        return b"" if name != filename and name.endswith(ARCHIVE_SUFFIXES) else link[0]
 
-    return _PLAIN_LINK.sub(kept, body)
+def with_chosen_files(body: bytes, choose: ChooseFiles) -> bytes:
+    """Return a page without the links to the archives that are not chosen. Unusual markup stays."""
+    links = []
+    for match in _PLAIN_LINK.finditer(body):
+        if not match[1].isascii():
+            continue  # Its meaning depends on the charset of the page.
+        url = _unescape(match[1].decode())
+        if (filename := filename_in(url)).endswith(ARCHIVE_SUFFIXES):
+            sha256 = url.partition("#")[2].removeprefix("sha256=")
+            links.append(_Link(filename, sha256 if is_sha256(sha256) else None, match.span()))
+    pieces, start = [], 0
+    for link, is_chosen in zip(links, choose(links), strict=True):
+        if not is_chosen:
+            pieces.append(body[start : link.span[0]])
+            start = link.span[1]
+    return b"".join([*pieces, body[start:]])

@@ -7,6 +7,7 @@ Files with unsafe names are ignored, and those with an invalid hash are listed a
 from __future__ import annotations
 
 import re
+from itertools import compress
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -27,7 +28,9 @@ from dpip.simple.names import version_in
 from dpip.simple.repository import UpstreamInvalid
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Mapping, Sequence
+
+    from dpip.simple.model import ChooseFiles
 
 MAX_SERIAL_DIGITS = 18
 """Maximum number of digits in a serial, which then fits in a signed 64-bit integer."""
@@ -342,29 +345,21 @@ class _Link(msgspec.Struct, gc=False):
     filename: str = ""
     hashes: dict[str, str] | None = None
 
-
-def with_files_named(body: bytes, filename: str) -> bytes:
-    """Return a page with only the files of one name. An invalid page stays as it is."""
-    return _with_files(body, lambda link: link.filename == filename)
-
-
-def without_other_hashes(body: bytes, start: str) -> bytes:
-    """Return a page without the files whose SHA-256 certainly does not begin with `start`."""
-
-    def may_match(link: _Link) -> bool:
-        # With several hashes, one may be spelt "SHA256", and count in place of this one.
-        sha256 = link.hashes.get("sha256") if link.hashes and len(link.hashes) == 1 else None
-        return not sha256 or sha256.lower().startswith(start)
-
-    return _with_files(body, may_match)
+    @property
+    def sha256(self) -> str | None:
+        hashes = self.hashes
+        # One of several hashes may be spelt "SHA256", and count in place of this one.
+        if not hashes or (len(hashes) > 1 and not all(map(str.islower, hashes))):
+            return None
+        return hashes.get("sha256", "").lower() or None
 
 
-def _with_files(body: bytes, is_kept: Callable[[_Link], bool]) -> bytes:
+def with_chosen_files(body: bytes, choose: ChooseFiles) -> bytes:
+    """Return a page with only some of its files. An invalid page stays as it is."""
     try:
         page = msgspec.json.decode(body, type=dict[str, msgspec.Raw])
         files = msgspec.json.decode(page["files"], type=list[msgspec.Raw])
         links = msgspec.json.decode(page["files"], type=list[_Link])
     except (ValueError, KeyError, RecursionError, msgspec.DecodeError):
         return body
-    kept = [file for file, link in zip(files, links, strict=True) if is_kept(link)]
-    return msgspec.json.encode({**page, "files": kept})
+    return msgspec.json.encode({**page, "files": list(compress(files, choose(links)))})

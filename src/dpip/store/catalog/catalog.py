@@ -20,6 +20,8 @@ import json
 import sqlite3
 import zlib
 from collections import Counter
+from dataclasses import replace
+from itertools import compress
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import DpipError
@@ -57,6 +59,7 @@ from dpip.store.catalog.page_values import (
     DecodedPages,
     StoredContent,
     encode_value,
+    has_text,
     offered,
     part_of_project_in,
     project_in,
@@ -74,7 +77,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.simple.codecs import RenderedPage
-    from dpip.simple.model import File
+    from dpip.simple.model import ChooseFiles, File
     from dpip.simple.page import PageContent, PageResponse
     from dpip.store.catalog.writer import Write
     from dpip.store.failures import Stored
@@ -170,6 +173,25 @@ class Catalog:
         """Return a page with the URLs of its index, and with what downloads have shown."""
         decoded = self._decode(name)
         return decoded.project if decoded else None
+
+    def part_of_project(self, name: str, choose: ChooseFiles) -> Project | None:
+        """Return `project` with the chosen files and few others, and decode only their entries."""
+        row = self._one(f"SELECT value FROM pages {OF_PAGE}", self.index_url, name)
+        if row and (
+            part := part_of_project_in(row[0], name, lambda x: x.with_chosen_files(choose))
+        ):
+            return self.with_known_facts(part)
+        # The page is stored as its model, or is damaged.
+        if (whole := self.project(name)) is None:
+            return None
+        return replace(whole, files=tuple(compress(whole.files, choose(whole.files))))
+
+    def links_to_ipfs(self, name: str) -> bool:
+        """Return whether a snapshot or a followed index has added a file to a stored page."""
+        row = self._one(f"SELECT value FROM pages {OF_PAGE}", self.index_url, name)
+        if row is None or not has_text(row[0], b"ipfs:"):
+            return False
+        return any(url.startswith("ipfs://") for url in self.file_urls(name).values())
 
     def page(self, name: str) -> RenderedPage | None:
         """Return a page as the node serves it, before any rule. This renders it each time."""

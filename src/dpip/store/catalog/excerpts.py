@@ -20,15 +20,15 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from dpip.simple.codecs import encode_html_page, encode_json_page, file_keys
-from dpip.simple.filenames import release_of
+from dpip.simple.filenames import release_filter, release_of
 from dpip.simple.model import Project, with_files
-from dpip.simple.names import possible_projects
+from dpip.simple.names import possible_projects, version_in
 from dpip.simple.routing import PRIVATE
 from dpip.store.catalog import metadata_keys, page_rows
 from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.file_records import BY_URL, FOUND_ON_DISK, OWN_INDEX
 from dpip.store.catalog.page_rows import OF_PAGE, OF_PROJECT, RECORD_COLUMNS
-from dpip.store.catalog.page_values import encode_value, project_in, response_in
+from dpip.store.catalog.page_values import encode_value, part_of_project_in, project_in, response_in
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.catalog.tombstones import CIRCUMSTANCE_OF_DETAIL, Reason, entry_mark, vouched_mark
 from dpip.store.catalog.url_contents import LINKS, marks_of_url
@@ -36,6 +36,8 @@ from dpip.store.catalog.url_contents import LINKS, marks_of_url
 if TYPE_CHECKING:
     import sqlite3
     from collections.abc import Callable, Collection, Iterable, Sequence
+
+    from dpip.simple.page import PageResponse
 
     Read = Callable[..., list[Any]]
     """Takes a query on a catalog and its values, and returns the rows."""
@@ -131,7 +133,9 @@ def _read_excerpt(
     if (record is None and not rows["files"]) or (record and record.source == PRIVATE):
         return None
     stored = read(f"SELECT value FROM pages {OF_PAGE}", *page)
-    project, value = _shortened(stored[0][0] if stored else b"", name, is_wanted)
+    project, value = Project(name), b""
+    if stored:
+        project, value = _shortened(stored[0][0], name, filenames, is_wanted)
     keys = {row[column] for row in rows["files"] for column in ("key", "sha256") if row[column]}
     keys.update(file_keys(project.files))
     urls = {row["url"] for row in rows["files"]}.union(file.url for file in project.files)
@@ -158,11 +162,20 @@ def _marks_of(index_url: str, keys: Iterable[str], urls: Iterable[str]) -> set[s
     return marks
 
 
-def _shortened(value: bytes, name: str, is_wanted: Callable[[str], bool]) -> tuple[Project, bytes]:
+def _shortened(
+    value: bytes, name: str, filenames: Iterable[str], is_wanted: Callable[[str], bool]
+) -> tuple[Project, bytes]:
     """Return a stored page with only the wanted files: decoded, and as the catalog stores it."""
-    if (whole := project_in(value, name)) is None:
+    may_be_wanted = release_filter(name, map(version_in, filenames))
+
+    def narrow(response: PageResponse) -> PageResponse:
+        return response.with_chosen_files(
+            lambda links: [may_be_wanted(link.filename) for link in links]
+        )
+
+    if (page := part_of_project_in(value, name, narrow) or project_in(value, name)) is None:
         return Project(name), b""
-    project = with_files(whole, (f for f in whole.files if f.url and is_wanted(f.filename)))
+    project = with_files(page, (f for f in page.files if f.url and is_wanted(f.filename)))
     # The response says whether the page has needed credentials, and so who may read it.
     if response := response_in(value):
         body = (encode_json_page if response.is_json else encode_html_page)(project)

@@ -75,15 +75,21 @@ def part_of_project_in(
 ) -> Project | None:
     """Return the page in a value with only the files that `narrow` leaves.
 
-    That takes a fraction of the time of `project_in`. Returns None unless the page is in JSON.
+    That takes a fraction of the time of `project_in`. Returns None if the value has no response.
     """
     response = response_in(value)
     try:
-        if response is None or not response.is_json:
-            return None
-        return offered(narrow(response).decode(name))
+        return response and offered(narrow(response).decode(name))
     except UpstreamInvalid:
         return None
+
+
+def has_text(value: bytes, text: bytes) -> bool:
+    """Return whether a text is anywhere in the page of a value, without decoding that."""
+    try:
+        return text in zstandard.decompress(value)
+    except (zstandard.ZstdError, MemoryError):
+        return False
 
 
 def response_in(value: bytes) -> PageResponse | None:

@@ -135,15 +135,18 @@ def _groups(
 ) -> Iterator[tuple[ConnectionSettings, dict[int, InstallTask]]]:
     """Yield the tasks that can share their requests, each under its position.
 
-    An index that one project must not ask without its login may well be open to another.
+    An index that one project must not ask without its login may well be open to another. Guessed
+    Pythons come last and apart, so that a disk which their files fill fails no other task.
     """
+    groups: dict[tuple[bool, ConnectionSettings, frozenset[str]], dict[int, InstallTask]] = {}
     for connection, connecting_alike in by_connection(tasks).items():
-        groups: dict[frozenset[str], dict[int, InstallTask]] = {}
         for position, task in connecting_alike.items():
             unsent = frozenset(task.needs.known_logins.keys() - task.needs.credentials.keys())
-            groups.setdefault(unsent, {})[position] = task
-        for group in groups.values() or [{}]:
-            yield connection, group
+            groups.setdefault((task.machines.is_guess, connection, unsent), {})[position] = task
+        if not connecting_alike:
+            yield connection, {}
+    for (_, connection, _), group in sorted(groups.items(), key=lambda item: item[0][0]):
+        yield connection, group
 
 
 def _fetch(

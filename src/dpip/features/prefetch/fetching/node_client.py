@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.archive_suffixes import ARCHIVE_SUFFIXES
 from dpip.base.errors import DpipError
-from dpip.base.files.cache_directory import default_directory
+from dpip.base.files.cache_directory import FILE_NAME, default_directory
 from dpip.base.http.pauses import Patience
 from dpip.base.http.transport import Request, get
 from dpip.base.http.urls import split_credentials, without_credentials
@@ -25,8 +25,9 @@ from dpip.cli.output import Progress
 from dpip.client.run.failure import withheld_reason
 from dpip.features.prefetch.concerns import in_one_line
 from dpip.features.prefetch.stored.index import OWN
+from dpip.home import Home
 from dpip.projects.sources import TreeReader
-from dpip.resolver import IndexConfig, ResolveCache, Resolver
+from dpip.resolver import IndexConfig, RelayKind, ResolveCache, Resolver
 from dpip.resolver.errors import LoginNeeded
 from dpip.resolver.inputs import IndexRule
 from dpip.resolver.search.facts import (
@@ -53,6 +54,25 @@ FIRST_INDEX = IndexRule()
 MAX_TRANSFERS = 8
 ATTEMPTS = 3
 """Number of requests for a file whose transfer breaks off. The node resumes its own download."""
+
+
+class _CacheOfPages(ResolveCache):
+    """The resolver's cache, so that an unchanged page is not sent and parsed again.
+
+    Metadata is kept for this command only: the node stores what it is asked for, and may lack it.
+    """
+
+    def __init__(self, path: Path) -> None:
+        super().__init__(path, warn=lambda _line: None)
+        self._records: dict[str, bytes] = {}
+
+    def metadata(self, key: str) -> bytes | None:
+        """Return a dependency record that this command has read."""
+        return self._records.get(key)
+
+    def put_metadata(self, key: str, record: bytes) -> None:
+        """Keep a dependency record in memory."""
+        self._records[key] = record
 
 
 class PrefetchClient:
@@ -120,6 +140,7 @@ class PrefetchClient:
                 refresh=True,
                 connection=self.relay.connection,
                 relay=self.relay,
+                relay_kind=RelayKind.FILTER,
                 may_build=False,
                 # Any wheel can require a folder. The project's own are read before it resolves.
                 project_folders=(),
@@ -129,8 +150,8 @@ class PrefetchClient:
                 # This command has no such option, but obeys uv's settings.
                 best_match_setting="UV_INDEX_STRATEGY=unsafe-best-match",
             )
-            # A cache of its own would hide from the node which pages are needed.
-            cache, folder = ResolveCache(None), Path(default_directory())
+            cache = _CacheOfPages(Home(self.node.settings.home).resolver_cache / FILE_NAME)
+            folder = Path(default_directory())
             resolver = Resolver(config, cache, folder, time.time(), self._reading.show)
             resolver.transport.patience = self._patience
             self._resolvers[key] = resolver

@@ -34,7 +34,7 @@ class NodeView(IndexView):
         self._asked_for_links: set[str] = set()
 
     def page(
-        self, name: str, order: IndexOrder, pinned: Collection[str] = (), /
+        self, name: str, _version: str, order: IndexOrder, pinned: Collection[str] = (), /
     ) -> ProjectPage | UnavailableFact:
         """Return the current page of a project."""
         return self._node.page(name, order.urls, order.rule, pinned)

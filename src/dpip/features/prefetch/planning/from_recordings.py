@@ -153,10 +153,10 @@ def _order_for(view: IndexView, file: RecordedFile) -> IndexOrder:
 
 def _page_for(view: IndexView, file: RecordedFile) -> ProjectPage | UnavailableFact:
     order = _order_for(view, file)
-    page = view.page(file.name, order, [file.sha256])
+    page = view.page(file.name, file.version, order, [file.sha256])
     if isinstance(page, UnavailableFact) and page.cause != "not-found" and order.urls != (OWN,):
         # The password for an extra index may have been in the command, which is not kept.
-        return view.stored_page(file.name, order)
+        return view.stored_page(file.name, file.version, order)
     return page
 
 

@@ -107,7 +107,8 @@ def wheels_beside_sources(
         if formats.allows_wheels(package.name):
             continue
         for index in {file.index for file in package.files if file.index}:
-            page = view.page(package.name, IndexOrder((view.stored.index_at(index),)))
+            order = IndexOrder((view.stored.index_at(index),))
+            page = view.page(package.name, package.version, order)
             if isinstance(page, ProjectPage) and package.version in page.versions:
                 files = page.files[page.versions.index(package.version)]
                 yield from [file for file in files if file.kind == "wheel"][:1]
@@ -249,13 +250,15 @@ def _page(
 ) -> ProjectPage | UnavailableFact:
     """Return the page of a package. Supplemental indexes are asked only if the others lack it."""
     pinned = [file.sha256 for file in package.files if file.sha256]
-    page = _with_hashes(view, view.page(package.name, order, pinned), package, order, task)
+    page = view.page(package.name, package.version, order, pinned)
+    page = _with_hashes(view, page, package, order, task)
     if not order.rule.supplemental:
         return page
     if isinstance(page, ProjectPage) and chosen_files(package, page, task):
         return page
     order = order.searching_all([package.name])
-    return _with_hashes(view, view.page(package.name, order, pinned), package, order, task)
+    page = view.page(package.name, package.version, order, pinned)
+    return _with_hashes(view, page, package, order, task)
 
 
 def _with_hashes(

@@ -35,6 +35,7 @@ from dpip.projects.indexes import project_indexes
 from dpip.projects.lookup import tool_of
 from dpip.projects.without_builds import LockedPackage
 from dpip.resolver.stored import static_metadata
+from dpip.simple.filenames import parse_version
 from dpip.simple.routing import DEFAULT_SOURCE
 from dpip.tools.uv import UV
 
@@ -79,7 +80,7 @@ class Planner:
         )
         if needs.requirements:
             plan += requirements.plan_project(needs.requirements)
-            plan += Plan(wheel_pythons=tuple(self._of_pins(needs.requirements, order, task)))
+            plan += Plan(wheel_pythons=tuple(self._of_pins(needs.requirements, plan, order, task)))
         elif needs.has_packages:
             plan += plan_lock(self._view, git, task)
         plan = self._with_builds(plan, requirements)
@@ -112,16 +113,23 @@ class Planner:
         self._store_answers(names - task.excluded, order)
 
     def _of_pins(
-        self, wanted: Requirements, order: IndexOrder, task: InstallTask
+        self, wanted: Requirements, plan: Plan, order: IndexOrder, task: InstallTask
     ) -> Iterator[WheelPythons]:
         """Yield the Pythons of the releases that are pinned with `==`, as pip-compile writes."""
+        # Most releases have a wheel for all Pythons, which shows without their pages.
+        for_all = {
+            (package.name, package.version)
+            for package in plan.packages
+            if any(file.filename.endswith("py3-none-any.whl") for file in package.files)
+        }
         for given in wanted.everything.requirements:
             pin = given.requirement
-            if pin.specifier.startswith("==") and task.target.matches(pin.marker):
-                package = LockedPackage(pin.name, pin.specifier.removeprefix("=="))
-                yield from wheel_pythons(
-                    package, self._view.stored_page(pin.name, order), task.target
-                )
+            version = pin.specifier.removeprefix("==")
+            if (pin.name, version) in for_all:
+                continue
+            if parse_version(version) and task.target.matches(pin.marker):
+                page = self._view.stored_page(pin.name, version, order)
+                yield from wheel_pythons(LockedPackage(pin.name, version), page, task.target)
 
     def _read_link_pages(self, order: IndexOrder) -> Iterator[Concern]:
         for url in order.link_pages:

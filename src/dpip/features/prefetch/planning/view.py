@@ -11,6 +11,7 @@ from dpip.features.prefetch.reading.needs import Installer, Needs
 from dpip.features.prefetch.stored.index import OWN
 from dpip.features.prefetch.stored.offered import IndexOrder, OfferedPackages
 from dpip.resolver.stored import archive_at, is_file_of, solve_stored
+from dpip.simple.filenames import parse_version
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterable, Sequence
@@ -31,18 +32,21 @@ class IndexView:
         self.stored = stored
 
     def page(
-        self, name: str, order: IndexOrder, _pinned: Collection[str] = (), /
+        self, name: str, version: str, order: IndexOrder, _pinned: Collection[str] = (), /
     ) -> ProjectPage | UnavailableFact:
-        """Return a project with all its files, whether they are stored or not.
+        """Return a project with all files of a version, whether they are stored or not.
 
-        If an index may hide the project for lack of a login, the page has only the files whose
-        SHA-256 is among the pinned ones.
+        Other versions may be missing, unless that one is empty or invalid. If an index may hide the
+        project for lack of a login, the page has only the files whose SHA-256 is among the pinned.
         """
-        return self.stored_page(name, order)
+        return self.stored_page(name, version, order)
 
-    def stored_page(self, name: str, order: IndexOrder) -> ProjectPage | UnavailableFact:
-        """Return the same as it was last seen."""
-        return OfferedPackages(self.stored, order).on_indexes(name, only_stored=False)
+    def stored_page(
+        self, name: str, version: str, order: IndexOrder
+    ) -> ProjectPage | UnavailableFact:
+        """Return what `page` does, as the project was last seen."""
+        wanted = version if parse_version(version) else None
+        return OfferedPackages(self.stored, order).listed(name, wanted)
 
     def is_absent(self, name: str, order: IndexOrder) -> bool:
         """Return whether all places of an order are known to lack a project."""
@@ -51,7 +55,7 @@ class IndexView:
             return False
         if order.has_only_links:
             return True
-        self.page(name, order)
+        self.page(name, "", order)
         self.wait_for_pages()
         places = OfferedPackages(self.stored, order).asked_for(name)
         return not any(

@@ -7,8 +7,8 @@ An index is named by its URL, and the node's own index by `OWN`. Archives by URL
 from __future__ import annotations
 
 from contextlib import contextmanager
-from functools import cache, cached_property, lru_cache
-from typing import TYPE_CHECKING, Protocol
+from functools import cache, cached_property
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 from urllib.parse import urlsplit
 
 from msgspec.structs import replace
@@ -19,7 +19,7 @@ from dpip.base.http.urls import index_root, location_of
 from dpip.base.pip.config import connection_settings
 from dpip.base.pip.indexes import public_index
 from dpip.client.command.named_files import as_requested
-from dpip.features.guard.rules import NoticeKind
+from dpip.features.guard.rules import NoticeKind, listed_files
 from dpip.node.index.deleted_files import kept_files, restorable_files, with_deleted, yanked_entry
 from dpip.node.index.extended_pages import with_uploads
 from dpip.resolver.search.facts import (
@@ -35,8 +35,9 @@ from dpip.resolver.stored import (
     metadata_without_build,
 )
 from dpip.simple.codecs import render
+from dpip.simple.filenames import release_filter, release_of
 from dpip.simple.model import File, Project
-from dpip.simple.names import possible_projects, project_from_filename
+from dpip.simple.names import possible_projects, project_from_filename, version_in
 from dpip.simple.routing import DEFAULT_SOURCE, uploads_of
 from dpip.store.archives.content_store import ipfs_errors
 from dpip.store.catalog.file_records import OWN_INDEX, OWNER_URLS, FileRecord
@@ -54,14 +55,14 @@ if TYPE_CHECKING:
 
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.features.guard.policy.policy import Guard
+    from dpip.features.guard.rules import Notice
     from dpip.ipfs.disk import Archives
     from dpip.resolver.search.facts import Dependencies
+    from dpip.simple.model import Link
     from dpip.simple.routing import Routes
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.records import PageRecord
 
-MAX_PAGES = 300
-"""Number of parsed pages that are kept in memory."""
 OWN = "http://node.invalid/simple/"
 """In place of a URL: the node's own index. All stored pages have their links below this host."""
 
@@ -86,6 +87,13 @@ class SnapshotFiles(Protocol):
     def offline_page(self, page: Project, catalog: Catalog) -> Project:
         """Return a stored page with the files that an offline node adds to it."""
         ...
+
+
+class _PagePart(NamedTuple):
+    """Some files of a page, as they are stored, and with those that the node adds."""
+
+    stored: Project | None
+    offered: StoredProjectPage
 
 
 class StoredIndex:
@@ -117,8 +125,7 @@ class StoredIndex:
         self._catalog = catalog
         self._archives = archives
         catalog.check_against(archives.has)
-        self._links_to_ipfs: dict[tuple[str, int | None], bool] = {}
-        self._page = lru_cache(MAX_PAGES)(self._read_page)
+        self._links_to_ipfs: dict[int, bool] = {}
         self.project = cache(self._read_project)
         """Returns a project with the files that are stored."""
 
@@ -187,57 +194,104 @@ class StoredIndex:
 
     def has_page(self, name: str) -> bool:
         """Return whether the page of a project is stored."""
-        return self._page(name) is not None
+        if self.page_record(name) and self._catalog.revision(name) is not None:
+            return True
+        return self._read_page(name, None) is not None
 
     def has_other_source(self, name: str) -> bool:
         """Return whether a stored project is private, routed, or from a followed index."""
         record = self._catalog.page_record(name)
         if record is not None and record.source != DEFAULT_SOURCE:
             return True
-        # Each file of an install asks several times, and few decoded pages stay in memory.
-        revision = self._catalog.revision(name)
-        if revision is None or (name, revision) not in self._links_to_ipfs:
-            urls = self._catalog.file_urls(name).values()
-            self._links_to_ipfs[name, revision] = any(url.startswith("ipfs://") for url in urls)
-        return self._links_to_ipfs[name, revision]
+        # Each file of an install asks several times.
+        if (revision := self._catalog.revision(name)) is None:
+            return False
+        if revision not in self._links_to_ipfs:
+            self._links_to_ipfs[revision] = self._catalog.links_to_ipfs(name)
+        return self._links_to_ipfs[revision]
 
-    def listed(self, name: str) -> ProjectPage | UnavailableFact:
-        """Return a project with all files on its stored page."""
-        page = self._page(name)
-        return page.project() if page else not_stored(name)
+    def listed(self, name: str, version: str | None) -> ProjectPage | UnavailableFact:
+        """Return a project with the files on its stored page that may be of a version, or all."""
+        part = self._read_page(name, None if version is None else [version])
+        return part.offered.project() if part else not_stored(name)
 
     def _read_project(self, name: str) -> ProjectPage | UnavailableFact:
-        if (page := self._page(name)) is None:
+        if (part := self._read_page(name, [], with_stored=True)) is None:
             return not_stored(name)
-        rows = {_key(row.url): row for row in page.rows()}
+        rows = {_key(row.url): row for row in part.offered.rows()}
         stored = self._catalog.stored_keys(rows)
-        notices = self._guard.decisions(name) if self._guard else []
+        notices = self._decisions(name, part.stored)
         withheld = {x.filename: x.message for x in notices if x.kind is not NoticeKind.ALLOWED}
         present = [rows[key] for key in rows if key in stored]
         if offered := [row for row in present if row.filename not in withheld]:
-            return page.project_with(offered)
+            return part.offered.project_with(offered)
         if present:
             return UnavailableFact("offline", withheld[present[-1].filename])
         return not_stored(name)
+
+    def _decisions(self, name: str, part: Project | None) -> Sequence[Notice]:
+        """Return what the rules decide about the files on a part of a stored page."""
+        if self._guard is None or not (rules := self._guard.rules(name)):
+            return []
+        files = listed_files(part)
+        # A cooldown notes when files without a time have appeared, and does so for a whole page.
+        if rules.block() or (rules.cooldown and any(file.uploaded is None for file in files)):
+            return self._guard.decisions(name)
+        return self._guard.decide(rules, files)
 
     def in_snapshots(self, name: str) -> Sequence[File]:
         """Return the files that the snapshots in use have of a project."""
         return self._snapshots.files_of(name) if self._snapshots else ()
 
-    def _read_page(self, name: str) -> StoredProjectPage | None:
-        """Return a page after the node's steps that add files, or None if there is no page."""
+    def _read_page(
+        self, name: str, versions: Sequence[str] | None, *, with_stored: bool = False
+    ) -> _PagePart | None:
+        """Return a page after the node's steps that add files, or None if there is no page.
+
+        Of the stored page, only the files of `versions` need be read, and perhaps the stored ones.
+        """
         catalog = self._catalog
-        stored = catalog.project(name) if self.page_record(name) else None
+        deleted, uploads = self._kept_after_deletion(name), None
+        if self._routes and self._routes.extends(name):
+            uploads = catalog.project(uploads_of(name))
+        added = [*self.in_snapshots(name), *deleted, *(uploads.files if uploads else ())]
+        # Each step compares a file only with its own release, unless its name does not show that.
+        releases = (release_of(file.filename) for file in added)
+        if not self.page_record(name):
+            stored = None
+        elif versions is None or not all(release and release[0] == name for release in releases):
+            stored = catalog.project(name)
+        else:
+            versions = [*versions, *(version_in(file.filename) for file in added)]
+            stored = self._stored_part(name, versions, with_stored=with_stored)
         page = stored or Project(name)
         if self._snapshots:
             page = self._snapshots.offline_page(page, catalog)
-        page = with_deleted(page, self._kept_after_deletion(name))
-        if self._routes and self._routes.extends(name):
-            uploads = catalog.project(uploads_of(name))
-            page = with_uploads(page, uploads.files) if uploads else page
+        page = with_deleted(page, deleted)
+        if uploads:
+            page = with_uploads(page, uploads.files)
         if stored is None and not page.files:
             return None
-        return StoredProjectPage(render(page).json, name, OWN, self._index)
+        return _PagePart(stored, StoredProjectPage(render(page).json, name, OWN, self._index))
+
+    def _stored_part(
+        self, name: str, versions: Sequence[str], *, with_stored: bool
+    ) -> Project | None:
+        """Return a stored page with the files of some versions, and perhaps those in the store."""
+        is_of_versions = release_filter(name, versions)
+
+        def choose(links: Sequence[Link]) -> list[bool]:
+            if not with_stored:
+                return [is_of_versions(link.filename) for link in links]
+            hashes = [link.sha256 for link in links]
+            # A file without a hash may be stored under another key.
+            stored = {None, *self._catalog.stored_keys(filter(None, hashes))}
+            return [
+                sha256 in stored or (bool(versions) and is_of_versions(link.filename))
+                for link, sha256 in zip(links, hashes, strict=True)
+            ]
+
+        return self._catalog.part_of_project(name, choose)
 
     def _kept_after_deletion(self, name: str) -> list[File]:
         if self._prefetched is None:

@@ -73,10 +73,15 @@ class OfferedPackages:
                 places[index] = self.stored.answering(index, name)
         return places
 
-    def on_indexes(self, name: str, *, only_stored: bool) -> ProjectPage | UnavailableFact:
-        """Return a project with the files on its stored pages, or only with the stored files."""
+    def listed(self, name: str, version: str | None) -> ProjectPage | UnavailableFact:
+        """Return a project with the files on its stored pages that may be of a version, or all."""
+        return self._merged(name, lambda place: place.listed(name, version))
+
+    def _merged(
+        self, name: str, read: Callable[[StoredIndex], ProjectPage | UnavailableFact]
+    ) -> ProjectPage | UnavailableFact:
         facts = {
-            index: place.project(name) if only_stored else place.listed(name)
+            index: read(place)
             for index, place in self.asked_for(name).items()
             if place.has_page(name)
         }
@@ -94,7 +99,9 @@ class OfferedPackages:
         # Here it costs nothing to look at the supplemental indexes too. They are tried last.
         order = self.order.searching_all([name] if self.order.rule.supplemental else [])
         offered = OfferedPackages(self.stored, order)
-        listed = offered.on_indexes(name, only_stored=True) if has_index else not_stored(name)
+        listed: ProjectPage | UnavailableFact = not_stored(name)
+        if has_index:
+            listed = offered._merged(name, lambda place: place.project(name))
         linked = (file for url in self.order.link_pages for file in urls.links_on(url) or ())
         stored = urls.stored_among(file for file in linked if is_file_of(file.filename, name))
         page = listed if isinstance(listed, ProjectPage) else None

@@ -19,7 +19,7 @@ from dpip.client.node.options import index_url_and_offline
 from dpip.client.node.own_urls import own_urls
 from dpip.features.guard.policy.catalogs import GuardsByIndex
 from dpip.features.guard.policy.policy import Guard, GuardPolicy
-from dpip.features.prefetch.stored.index import MAX_PAGES, OWN, StoredIndex, StoredUrls
+from dpip.features.prefetch.stored.index import OWN, StoredIndex, StoredUrls
 from dpip.home import Home
 from dpip.simple.names import project_from_filename
 from dpip.store.archives.content_store import opened
@@ -43,6 +43,8 @@ if TYPE_CHECKING:
     from dpip.store.catalog.catalog import Catalog
 
 _STORED_FILES = urljoin(OWN, "/files/")
+_SAMPLED_PAGES = 300
+"""How many stored pages are asked for the index that they have come from."""
 
 
 class StoredPackages:
@@ -244,7 +246,7 @@ def _urls_of_upstream(settings: Settings, catalog: Catalog) -> set[str | None]:
     """Return the indexes for which a node answers with the pages of upstream."""
     # As the node does, this ignores the variables of the command.
     mirror = pip_index(settings.url, user_environment(os.environ))
-    records = (catalog.page_record(name) for name, *_ in catalog.page_names()[:MAX_PAGES])
+    records = (catalog.page_record(name) for name, *_ in catalog.page_names()[:_SAMPLED_PAGES])
     urls = [settings.index_url or mirror, *(record.origin for record in records if record)]
     # A mirror stands in for the public index only if dpip has been told so, and not just pip.
     if (
