@@ -37,7 +37,7 @@ class View(IndexView):
     files: Sequence[File] = (OLD, NEW)
 
     def page(
-        self, name: str, order: IndexOrder, _pinned: object = ()
+        self, name: str, _version: str, order: IndexOrder, _pinned: object = ()
     ) -> ProjectPage | UnavailableFact:
         return linked_project(name, self.files) or UnavailableFact("refused", "no such page")
 

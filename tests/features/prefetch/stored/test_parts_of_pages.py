@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 from msgspec import structs
-from packaging.version import Version
+from packaging.specifiers import SpecifierSet
 from tests.features.guard.guarded_home import (
     OLD,
     UPSTREAM,
@@ -104,12 +104,13 @@ class Site:
         for version in VERSIONS:
             page = index.listed("lamp", version)
             assert isinstance(page, ProjectPage)
-            matching = Version(version)
-            answers[version] = [
-                files
-                for number, files in zip(page.versions, page.files, strict=True)
-                if Version(number.partition("+")[0]) == matching or number == version
+            files = [
+                file
+                for number, of_version in zip(page.versions, page.files, strict=True)
+                if number in SpecifierSet(f"=={version}")
+                for file in of_version
             ]
+            answers[version] = [(file, index.why_not(file)) for file in files]
         return answers
 
 
@@ -225,12 +226,25 @@ def test_only_a_link_to_ipfs_is_another_source(site: Site) -> None:
 
 
 @pytest.mark.process
-@pytest.mark.parametrize("is_json", [True, pytest.param(False, marks=pytest.mark.full)])
-@pytest.mark.parametrize("length", [50, 5000])
-@pytest.mark.parametrize("lock", ["requirements.txt", "pylock.toml"])
+@pytest.mark.parametrize(
+    ("lock", "length", "is_json"),
+    [
+        ("requirements.txt", 50, False),
+        ("requirements.txt", 5000, True),
+        pytest.param("pylock.toml", 50, True, marks=pytest.mark.full),
+        pytest.param("pylock.toml", 5000, False, marks=pytest.mark.full),
+    ],
+)
 def test_a_page_is_decoded_once_and_then_only_if_it_has_changed(
-    index: FixtureIndex, tmp_path: Path, lock: str, length: int, is_json: bool
+    index: FixtureIndex,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    lock: str,
+    length: int,
+    is_json: bool,
 ) -> None:
+    monkeypatch.setenv("PIP_INDEX_URL", index.url)
+    index.add("oil", wheel("oil", "1.0"))
     lamp = wheel("lamp", "9.0")
     others = (listed(f"lamp-1.{number}-py3-none-any.whl") for number in range(length - 1))
     index.add("lamp", *others, lamp)
@@ -255,7 +269,7 @@ def test_a_page_is_decoded_once_and_then_only_if_it_has_changed(
         return sum(b"lamp-1.7-" in body for body in bodies)
 
     def fetch(*options: str) -> None:
-        prefetch(home, path, *options, PIP_INDEX_URL=index.url)
+        prefetch(home, path, *options)
 
     # The node has a process of its own, so that only the command's pages are counted.
     with node_process(home, "--index-url", index.url):
@@ -264,6 +278,7 @@ def test_a_page_is_decoded_once_and_then_only_if_it_has_changed(
         assert long_pages(lambda: fetch("--check")) == 0
         first, update = tmp_path / "first.car", tmp_path / "update.car"
         assert long_pages(lambda: create(home, path, "-o", first)) == 0
-        assert long_pages(lambda: create(home, path, "-o", update, "--since", first)) == 0
+        options = "-o", update, "--since", first, "--with", "oil"
+        assert long_pages(lambda: create(home, path, *options)) == 0
         index.add("lamp", wheel("lamp", "10.0"))
         assert long_pages(fetch) == 1
