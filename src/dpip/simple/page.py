@@ -232,12 +232,6 @@ class PageResponse(msgspec.Struct, frozen=True, dict=True):
         """Return `with_chosen_files` for one decoded name, such as `lamp-1.0+cpu.tar.gz`."""
         return self.with_chosen_files(lambda links: [link.filename == filename for link in links])
 
-    def without_other_hashes(self, start: str) -> PageResponse:
-        """Return the response with the files whose SHA-256 may begin with `start`."""
-        return self.with_chosen_files(
-            lambda links: [(link.sha256 or start).startswith(start) for link in links]
-        )
-
     def decode(self, name: str) -> Project:
         """Return the page of the project `name`, with absolute URLs. Raises UpstreamInvalid."""
         if not self.body.strip():

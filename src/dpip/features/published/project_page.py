@@ -33,7 +33,6 @@ from dpip.store.catalog.digest_paths import split_claim, with_claim
 
 if TYPE_CHECKING:
     from dpip.ipfs import CID, Blockstore
-    from dpip.ipfs.codecs.dagpb import Link
     from dpip.simple.model import File, Project
 
 SCHEME = "ipfs://"
@@ -80,17 +79,18 @@ class ProjectFolders:
         if (links := self._links) is not None and "simple" not in links:
             if name not in links:
                 raise NoLink(f'no link named "{name}" under {self.root}')
-            if links[name].name == name:
-                return links[name].cid
+            spelling, folder = links[name]
+            if spelling == name:
+                return folder
         return find_project(self._store, self.root, name)
 
     @cached_property
-    def _links(self) -> dict[str, Link] | None:
+    def _links(self) -> dict[str, tuple[str, CID]] | None:
         """The entries of the root by normalized name; None if it has shards, which are small."""
         entry = unixfs.load(self._store, self.root)
         if entry.kind is not Kind.DIRECTORY:
             return None
-        return {normalize(link.name): link for link in reversed(entry.links)}
+        return {normalize(link.name): (link.name, link.cid) for link in reversed(entry.links)}
 
 
 def _has_directory(store: Blockstore, folder: CID, name: str) -> bool:

@@ -26,6 +26,7 @@ if TYPE_CHECKING:
         decode_plain_files,
         encode_file,
         encode_json_page,
+        with_chosen_files,
     )
     from dpip.simple.codecs.project_list import HtmlListReader
     from dpip.simple.codecs.rendering import RenderedPage, file_key, file_keys, render, served_urls
@@ -56,4 +57,5 @@ __all__ = [
     "join_url",
     "render",
     "served_urls",
+    "with_chosen_files",
 ]

@@ -29,6 +29,7 @@ from dpip.simple.repository import UpstreamInvalid
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
+    from types import ModuleType
 
     from dpip.simple.model import ChooseFiles
 
@@ -354,12 +355,16 @@ class _Link(msgspec.Struct, gc=False):
         return hashes.get("sha256", "").lower() or None
 
 
-def with_chosen_files(body: bytes, choose: ChooseFiles) -> bytes:
-    """Return a page with only some of its files. An invalid page stays as it is."""
+def with_chosen_files(body: bytes, choose: ChooseFiles, codec: ModuleType = msgspec.json) -> bytes:
+    """Return a page with only some of its files. An invalid page stays as it is.
+
+    With the `codec` msgspec.msgpack, the page is a stored `Project`, which has the same keys.
+    """
     try:
-        page = msgspec.json.decode(body, type=dict[str, msgspec.Raw])
-        files = msgspec.json.decode(page["files"], type=list[msgspec.Raw])
-        links = msgspec.json.decode(page["files"], type=list[_Link])
+        page = codec.decode(body, type=dict[str, msgspec.Raw])
+        files = codec.decode(page["files"], type=list[msgspec.Raw])
+        links = codec.decode(page["files"], type=list[_Link])
     except (ValueError, KeyError, RecursionError, msgspec.DecodeError):
         return body
-    return msgspec.json.encode({**page, "files": list(compress(files, choose(links)))})
+    chosen: bytes = codec.encode({**page, "files": list(compress(files, choose(links)))})
+    return chosen

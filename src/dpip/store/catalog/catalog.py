@@ -20,8 +20,7 @@ import json
 import sqlite3
 import zlib
 from collections import Counter
-from dataclasses import replace
-from itertools import compress
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.errors import DpipError
@@ -77,7 +76,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.simple.codecs import RenderedPage
-    from dpip.simple.model import ChooseFiles, File
+    from dpip.simple.model import ChooseFiles, File, Link
     from dpip.simple.page import PageContent, PageResponse
     from dpip.store.catalog.writer import Write
     from dpip.store.failures import Stored
@@ -177,14 +176,10 @@ class Catalog:
     def part_of_project(self, name: str, choose: ChooseFiles) -> Project | None:
         """Return `project` with the chosen files and few others, and decode only their entries."""
         row = self._one(f"SELECT value FROM pages {OF_PAGE}", self.index_url, name)
-        if row and (
-            part := part_of_project_in(row[0], name, lambda x: x.with_chosen_files(choose))
-        ):
+        if row and (part := part_of_project_in(row[0], name, choose)):
             return self.with_known_facts(part)
-        # The page is stored as its model, or is damaged.
-        if (whole := self.project(name)) is None:
-            return None
-        return replace(whole, files=tuple(compress(whole.files, choose(whole.files))))
+        # The page is damaged, which this notes, or is only in memory.
+        return self.project(name)
 
     def links_to_ipfs(self, name: str) -> bool:
         """Return whether a snapshot or a followed index has added a file to a stored page."""
@@ -215,13 +210,11 @@ class Catalog:
         row = self._one(f"SELECT value, revision FROM pages {OF_PAGE}", *page)
         return None if row is None else self._decode_value(name, *row)
 
-    def _index(
-        self, name: str, search: str, narrow: Callable[[PageResponse], PageResponse]
-    ) -> PageIndex:
-        """Return the index of a page. It may lack the files that `narrow` removes for a search.
+    def _index(self, name: str, search: str, is_wanted: Callable[[Link], bool]) -> PageIndex:
+        """Return the index of a page. It may lack the files that a search does not want.
 
         A page gets its index when it is stored. Of one from an earlier process, often only one file
-        is ever wanted, and `narrow` takes a quarter of the time of making the index.
+        is ever wanted, and finding that takes a quarter of the time of making the index.
         """
         page, revision = (self.index_url, name), self.revision(name)
         if (decoded := self._decoded.get(page, revision)) is not None:
@@ -232,7 +225,7 @@ class Catalog:
             return index
         if self._decoded.searches(revision) < _SEARCHES_FOR_ONE_FILE:
             row = self._one(f"SELECT value, revision FROM pages {OF_PAGE}", *page)
-            if row and (part := part_of_project_in(row[0], name, narrow)):
+            if row and (part := part_of_project_in(row[0], name, partial(map, is_wanted))):
                 found = DecodedPage(self.with_known_facts(part), row[1])
                 return self._decoded.add_index(found, search)
         decoded = self._decode(name)
@@ -470,7 +463,7 @@ class Catalog:
 
     def entries_named(self, project: str, filename: str) -> list[File]:
         """Return the files with a name, as a project's page lists them."""
-        index = self._index(project, f"name {filename}", lambda x: x.with_files_named(filename))
+        index = self._index(project, f"name {filename}", lambda link: link.filename == filename)
         return index.named(filename)
 
     def files_named(self, project: str, filename: str, *, listed: bool) -> list[FileRecord]:
@@ -553,7 +546,9 @@ class Catalog:
         """Return the files on a page whose key begins with `start`."""
         if len(start) < PREFIX_LENGTH:
             return []
-        index = self._index(project, f"key {start}", lambda x: x.without_other_hashes(start))
+        index = self._index(
+            project, f"key {start}", lambda link: (link.sha256 or start).startswith(start)
+        )
         return [to_record(project, file, self.index_url) for file in index.with_key(start)]
 
     def _source_of(self, name: str) -> str:

@@ -28,7 +28,7 @@ from dpip.store.catalog import metadata_keys, page_rows
 from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.file_records import BY_URL, FOUND_ON_DISK, OWN_INDEX
 from dpip.store.catalog.page_rows import OF_PAGE, OF_PROJECT, RECORD_COLUMNS
-from dpip.store.catalog.page_values import encode_value, part_of_project_in, project_in, response_in
+from dpip.store.catalog.page_values import encode_value, part_of_project_in, response_in
 from dpip.store.catalog.records import ArchiveRecord, PageRecord
 from dpip.store.catalog.tombstones import CIRCUMSTANCE_OF_DETAIL, Reason, entry_mark, vouched_mark
 from dpip.store.catalog.url_contents import LINKS, marks_of_url
@@ -36,8 +36,6 @@ from dpip.store.catalog.url_contents import LINKS, marks_of_url
 if TYPE_CHECKING:
     import sqlite3
     from collections.abc import Callable, Collection, Iterable, Sequence
-
-    from dpip.simple.page import PageResponse
 
     Read = Callable[..., list[Any]]
     """Takes a query on a catalog and its values, and returns the rows."""
@@ -167,13 +165,10 @@ def _shortened(
 ) -> tuple[Project, bytes]:
     """Return a stored page with only the wanted files: decoded, and as the catalog stores it."""
     may_be_wanted = release_filter(name, map(version_in, filenames))
-
-    def narrow(response: PageResponse) -> PageResponse:
-        return response.with_chosen_files(
-            lambda links: [may_be_wanted(link.filename) for link in links]
-        )
-
-    if (page := part_of_project_in(value, name, narrow) or project_in(value, name)) is None:
+    page = part_of_project_in(
+        value, name, lambda links: (may_be_wanted(link.filename) for link in links)
+    )
+    if page is None:
         return Project(name), b""
     project = with_files(page, (f for f in page.files if f.url and is_wanted(f.filename)))
     # The response says whether the page has needed credentials, and so who may read it.

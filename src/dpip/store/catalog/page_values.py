@@ -23,6 +23,7 @@ import msgspec
 import zstandard
 from cachetools import LRUCache
 
+from dpip.simple.codecs import with_chosen_files
 from dpip.simple.model import Project
 from dpip.simple.page import PageResponse
 from dpip.simple.repository import UpstreamInvalid
@@ -31,6 +32,8 @@ from dpip.store.catalog.tombstones import QUARANTINED
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+
+    from dpip.simple.model import ChooseFiles
 
     PageId = tuple[str, str]
     """Index and project."""
@@ -45,6 +48,7 @@ MAX_SEARCHED = 500
 BYTES_PER_FILE = 600
 """About what a file takes on a page of PyPI."""
 _decoder = msgspec.msgpack.Decoder(tuple[PageResponse | None, Project | None])
+_shallow_decoder = msgspec.msgpack.Decoder(tuple[PageResponse | None, msgspec.Raw])
 
 
 def encode_value(project: Project, response: PageResponse | None = None) -> bytes:
@@ -70,17 +74,15 @@ def project_in(value: bytes, name: str) -> Project | None:
     return project and offered(project)
 
 
-def part_of_project_in(
-    value: bytes, name: str, narrow: Callable[[PageResponse], PageResponse]
-) -> Project | None:
-    """Return the page in a value with only the files that `narrow` leaves.
-
-    That takes a fraction of the time of `project_in`. Returns None if the value has no response.
-    """
-    response = response_in(value)
+def part_of_project_in(value: bytes, name: str, choose: ChooseFiles) -> Project | None:
+    """Return `project_in` with the chosen files and few others, in a fraction of its time."""
     try:
-        return response and offered(narrow(response).decode(name))
-    except UpstreamInvalid:
+        response, model = _shallow_decoder.decode(zstandard.decompress(value))
+        if response is not None:
+            return offered(response.with_chosen_files(choose).decode(name))
+        chosen = with_chosen_files(bytes(model), choose, msgspec.msgpack)
+        return offered(msgspec.msgpack.decode(chosen, type=Project))
+    except (zstandard.ZstdError, msgspec.DecodeError, MemoryError, UpstreamInvalid):
         return None
 
 

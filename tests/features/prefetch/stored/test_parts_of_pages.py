@@ -28,6 +28,7 @@ from dpip.features.prefetch.stored.index import OWN, StoredIndex
 from dpip.features.snapshots.stored import StoredSnapshots
 from dpip.resolver.fetch import page_parser
 from dpip.resolver.search.facts import ProjectPage
+from dpip.simple import model
 from dpip.simple.codecs import encode_html_page, encode_json_page
 from dpip.simple.model import File, Project
 from dpip.simple.page import PageResponse
@@ -35,6 +36,7 @@ from dpip.simple.routing import PRIVATE, uploads_of
 from dpip.store.archives.content_store import opened
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.records import PageRecord
+from dpip.store.databases import Databases
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -211,6 +213,22 @@ def test_each_answer_is_that_of_the_whole_page(
     assert site.answers() == from_parts
 
 
+@pytest.mark.parametrize("length", [50, 5000])
+def test_only_the_entries_of_known_files_are_decoded(site: Site, length: int) -> None:
+    others = (listed(f"lamp-0.{number}-py3-none-any.whl") for number in range(length - 1))
+    site.put_page(project_with(*others, OLD))
+    with Databases(site.home.home.root) as of_command:
+        index = StoredIndex(OWN, of_command.catalog, site.archives)
+        with recorded_calls(model, "checked_hashes") as decoded:
+            assert index.has_page("lamp")
+            assert not index.has_other_source("lamp")
+            assert not decoded
+            for page in (index.project("lamp"), index.listed("lamp", "1.0")):
+                assert isinstance(page, ProjectPage)
+                assert page.versions == ("1.0",)
+    assert {call[0]["sha256"] for call in decoded} == {OLD.sha256}
+
+
 def test_a_file_counts_as_stored_under_any_name(site: Site) -> None:
     site.store(replace(NOT_STORED, filename="desk-1.0-py3-none-any.whl"))
     page = site.index().project("lamp")
@@ -239,6 +257,7 @@ def test_a_page_is_decoded_once_and_then_only_if_it_has_changed(
     index: FixtureIndex,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
+    *,
     lock: str,
     length: int,
     is_json: bool,
