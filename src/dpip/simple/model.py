@@ -20,7 +20,7 @@ from dpip.simple.names import NAME_PATTERN, normalize, version_in
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
-    ChooseFiles = Callable[[Sequence["Link"]], Iterable[bool]]
+    ChooseFiles = Callable[[Sequence["FileLink"]], Iterable[bool]]
     """Says for each link of a page whether its file is wanted."""
 
 MEDIA_PREFIX = "application/vnd.pypi.simple."
@@ -119,7 +119,7 @@ class File(msgspec.Struct, frozen=True, gc=False):
         return self.filename.endswith(".whl")
 
 
-class Link(Protocol):
+class FileLink(Protocol):
     """What can be read of a file without decoding its entry on a page."""
 
     @property

@@ -58,7 +58,6 @@ from dpip.store.catalog.page_values import (
     DecodedPages,
     StoredContent,
     encode_value,
-    has_text,
     offered,
     part_of_project_in,
     project_in,
@@ -76,7 +75,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from dpip.simple.codecs import RenderedPage
-    from dpip.simple.model import ChooseFiles, File, Link
+    from dpip.simple.model import File, FileLink
     from dpip.simple.page import PageContent, PageResponse
     from dpip.store.catalog.writer import Write
     from dpip.store.failures import Stored
@@ -173,21 +172,6 @@ class Catalog:
         decoded = self._decode(name)
         return decoded.project if decoded else None
 
-    def part_of_project(self, name: str, choose: ChooseFiles) -> Project | None:
-        """Return `project` with the chosen files and few others, and decode only their entries."""
-        row = self._one(f"SELECT value FROM pages {OF_PAGE}", self.index_url, name)
-        if row and (part := part_of_project_in(row[0], name, choose)):
-            return self.with_known_facts(part)
-        # The page is damaged, which this notes, or is only in memory.
-        return self.project(name)
-
-    def links_to_ipfs(self, name: str) -> bool:
-        """Return whether a snapshot or a followed index has added a file to a stored page."""
-        row = self._one(f"SELECT value FROM pages {OF_PAGE}", self.index_url, name)
-        if row is None or not has_text(row[0], b"ipfs:"):
-            return False
-        return any(url.startswith("ipfs://") for url in self.file_urls(name).values())
-
     def page(self, name: str) -> RenderedPage | None:
         """Return a page as the node serves it, before any rule. This renders it each time."""
         project = self.project(name)
@@ -210,7 +194,7 @@ class Catalog:
         row = self._one(f"SELECT value, revision FROM pages {OF_PAGE}", *page)
         return None if row is None else self._decode_value(name, *row)
 
-    def _index(self, name: str, search: str, is_wanted: Callable[[Link], bool]) -> PageIndex:
+    def _index(self, name: str, search: str, is_wanted: Callable[[FileLink], bool]) -> PageIndex:
         """Return the index of a page. It may lack the files that a search does not want.
 
         A page gets its index when it is stored. Of one from an earlier process, often only one file

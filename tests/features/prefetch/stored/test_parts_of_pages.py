@@ -34,7 +34,7 @@ from dpip.simple.model import File, Project
 from dpip.simple.page import PageResponse
 from dpip.simple.routing import PRIVATE, uploads_of
 from dpip.store.archives.content_store import opened
-from dpip.store.catalog.catalog import Catalog
+from dpip.store.catalog import page_parts
 from dpip.store.catalog.records import PageRecord
 from dpip.store.databases import Databases
 
@@ -209,7 +209,9 @@ def test_each_answer_is_that_of_the_whole_page(
     if not (change.startswith("cooldown") and site.form == "html"):  # It has no upload times.
         assert from_parts != before
 
-    monkeypatch.setattr(Catalog, "part_of_project", lambda catalog, name, _: catalog.project(name))
+    monkeypatch.setattr(
+        page_parts, "part_of_project", lambda catalog, name, _: catalog.project(name)
+    )
     assert site.answers() == from_parts
 
 

@@ -40,6 +40,7 @@ from dpip.simple.model import File, Project
 from dpip.simple.names import possible_projects, project_from_filename, version_in
 from dpip.simple.routing import DEFAULT_SOURCE, uploads_of
 from dpip.store.archives.content_store import ipfs_errors
+from dpip.store.catalog import page_parts
 from dpip.store.catalog.file_records import OWN_INDEX, OWNER_URLS, FileRecord
 from dpip.store.catalog.url_contents import (
     LINKS,
@@ -58,7 +59,7 @@ if TYPE_CHECKING:
     from dpip.features.guard.rules import Notice
     from dpip.ipfs.disk import Archives
     from dpip.resolver.search.facts import Dependencies
-    from dpip.simple.model import Link
+    from dpip.simple.model import FileLink
     from dpip.simple.routing import Routes
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.records import PageRecord
@@ -207,7 +208,7 @@ class StoredIndex:
         if (revision := self._catalog.revision(name)) is None:
             return False
         if revision not in self._links_to_ipfs:
-            self._links_to_ipfs[revision] = self._catalog.links_to_ipfs(name)
+            self._links_to_ipfs[revision] = page_parts.links_to_ipfs(self._catalog, name)
         return self._links_to_ipfs[revision]
 
     def listed(self, name: str, version: str | None) -> ProjectPage | UnavailableFact:
@@ -280,7 +281,7 @@ class StoredIndex:
         """Return a stored page with the files of some versions, and perhaps those in the store."""
         is_of_versions = release_filter(name, versions)
 
-        def choose(links: Sequence[Link]) -> list[bool]:
+        def choose(links: Sequence[FileLink]) -> list[bool]:
             if not with_stored:
                 return [is_of_versions(link.filename) for link in links]
             hashes = [link.sha256 for link in links]
@@ -291,7 +292,7 @@ class StoredIndex:
                 for link, sha256 in zip(links, hashes, strict=True)
             ]
 
-        return self._catalog.part_of_project(name, choose)
+        return page_parts.part_of_project(self._catalog, name, choose)
 
     def _kept_after_deletion(self, name: str) -> list[File]:
         if self._prefetched is None:

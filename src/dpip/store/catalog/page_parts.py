@@ -1,0 +1,32 @@
+"""Questions about a stored page that are answered without decoding all its entries."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from dpip.store.catalog.page_rows import OF_PAGE
+from dpip.store.catalog.page_values import has_text, part_of_project_in
+
+if TYPE_CHECKING:
+    from dpip.simple.model import ChooseFiles, Project
+    from dpip.store.catalog.catalog import Catalog
+
+
+def part_of_project(catalog: Catalog, name: str, choose: ChooseFiles) -> Project | None:
+    """Return `Catalog.project` with the chosen files and few others."""
+    if part := part_of_project_in(_value(catalog, name), name, choose):
+        return catalog.with_known_facts(part)
+    # The page is missing, only in memory, or damaged, which this notes.
+    return catalog.project(name)
+
+
+def links_to_ipfs(catalog: Catalog, name: str) -> bool:
+    """Return whether a snapshot or a followed index has added a file to a stored page."""
+    if not has_text(_value(catalog, name), b"ipfs:"):
+        return False
+    return any(url.startswith("ipfs://") for url in catalog.file_urls(name).values())
+
+
+def _value(catalog: Catalog, name: str) -> bytes:
+    rows = catalog.read(f"SELECT value FROM pages {OF_PAGE}", catalog.index_url, name)
+    return bytes(rows[0][0]) if rows else b""
