@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from dpip.base.http.connection_settings import ConnectionSettings
     from dpip.base.http.transport import HttpRelay
     from dpip.resolver.login_guard import LoginGuard
-    from dpip.resolver.search.facts import PackageSource
+    from dpip.resolver.search.facts import CandidateFile, PackageSource
     from dpip.resolver.search.request import UserRequirement
     from dpip.simple.routing import Routes
 
@@ -82,6 +82,8 @@ class IndexConfig(msgspec.Struct, frozen=True):
 
     Each file is its name, its SHA-256 or "", and its upload time as on the page. The function is
     called in any thread, and may raise DpipError."""
+    stored_metadata: Callable[[CandidateFile], bytes | None] = lambda _wheel: None
+    """Returns the METADATA that the `relay` has stored for a wheel, which saves a request."""
     may_build: bool = True
     """Whether code of source archives and projects may run to find out their dependencies."""
     why_no_builds: str = ""

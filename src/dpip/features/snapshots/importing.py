@@ -174,7 +174,7 @@ def verified(
                     pass
         if blocks.damage is not None:
             raise BadSnapshot(f"{path} is damaged: {blocks.damage}")
-        yield replace(index, is_whole=not from_home)
+        yield replace(index, is_whole=not (from_home or known))
 
 
 def _unchanged(
@@ -199,10 +199,8 @@ def _unchanged(
         listed: list[Listed] = []
         for file in page.files:
             sha256 = file.sha256 or ""
-            archive = archives.find(sha256)
-            if not (archive and archives.has(sha256, file.filename)) or private_files.is_private(
-                sha256
-            ):
+            archive = archives.find(sha256) if archives.has(sha256, file.filename) else None
+            if archive is None or private_files.is_private(sha256):
                 break
             metadata = entries.get(f"{file.filename}.metadata")
             stored = SnapshotFile(name, file.filename, sha256, archive.size)

@@ -439,10 +439,11 @@ class ProjectPages:
 
     def _store(self, key: str, page: CachedPage, cached: CachedPage | None) -> None:
         """Cache a page in place of `cached`. One that has not changed is not written again."""
-        if cached is not None and cached._replace(fresh_until=page.fresh_until) == page:
-            self._cache.refresh_page(key, page.fresh_until)
-        else:
+        if cached is None or cached._replace(fresh_until=page.fresh_until) != page:
             self._cache.put_page(key, page)
+        elif is_fresh(page.fresh_until, self._now) or is_fresh(cached.fresh_until, self._now):
+            # SQLite writes the whole row again, and a node's pages are never fresh anyway.
+            self._cache.refresh_page(key, page.fresh_until)
 
     def _check_redirect(self, index: str, name: str, response: Response, target: str) -> None:
         """Raise LoginNeeded before a redirect is followed that is a denial, and is not believed."""

@@ -114,6 +114,10 @@ class MetadataReader:
                     dependencies = _decode(data)
                     debug_log.cache_lookup("metadata", file.filename, is_hit=True)
                     return dependencies
+        if file.kind == "wheel" and (text := self._config.stored_metadata(file)):
+            # What is wrong with it is reported after a request.
+            with suppress(BadMetadata):
+                return records.from_metadata(identified(text, file), file.filename)
         return None
 
     def _usable_keys(self, file: CandidateFile) -> list[str]:

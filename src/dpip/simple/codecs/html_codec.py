@@ -248,7 +248,7 @@ def with_chosen_files(body: bytes, choose: ChooseFiles) -> bytes:
             continue  # Its meaning depends on the charset of the page.
         url = _unescape(match[1].decode())
         if (filename := filename_in(url)).endswith(ARCHIVE_SUFFIXES):
-            sha256 = url.partition("#")[2].removeprefix("sha256=")
+            sha256 = url.partition("#sha256=")[2] if url.count("#") == 1 else ""
             links.append(_Link(filename, sha256 if is_sha256(sha256) else None, match.span()))
     pieces, start = [], 0
     for link, is_chosen in zip(links, choose(links), strict=True):

@@ -16,7 +16,6 @@ from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from dpip.base.handlers.fair_shares import SharedThreads
-from dpip.base.handlers.turns import Turns
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable
@@ -55,7 +54,7 @@ class PageWorkers:
     def __init__(self) -> None:
         self._large = SharedThreads("large-page", LARGE_PAGES, PAGES_PER_CLIENT, threads=THREADS)
         self._huge = SharedThreads("huge-page", HUGE_PAGES, PAGES_PER_CLIENT, threads=THREADS)
-        self._interrupted = Turns(1, 1)
+        self._interrupted = SharedThreads("stale-page", HUGE_PAGES, PAGES_PER_CLIENT, threads=1)
         """Lets requests pass the queue that have left their turn, as to ask peers in an outage."""
 
     @contextlib.asynccontextmanager
@@ -90,7 +89,7 @@ class PageWorkers:
             return await workers.take(request)
         last: _Turn | None = request.scope[_LAST_TURN]
         if last is None:
-            return await self._interrupted.take_while_connected(request)
+            return await self._interrupted.take(request)
         last.ending.cancel()
         request.scope[_LAST_TURN] = None
         return last.held

@@ -37,6 +37,8 @@ if TYPE_CHECKING:
     import sqlite3
     from collections.abc import Callable, Collection, Iterable, Sequence
 
+    from dpip.simple.model import FileLink
+
     Read = Callable[..., list[Any]]
     """Takes a query on a catalog and its values, and returns the rows."""
 
@@ -161,13 +163,16 @@ def _marks_of(index_url: str, keys: Iterable[str], urls: Iterable[str]) -> set[s
 
 
 def _shortened(
-    value: bytes, name: str, filenames: Iterable[str], is_wanted: Callable[[str], bool]
+    value: bytes, name: str, filenames: Collection[str], is_wanted: Callable[[str], bool]
 ) -> tuple[Project, bytes]:
     """Return a stored page with only the wanted files: decoded, and as the catalog stores it."""
-    may_be_wanted = release_filter(name, map(version_in, filenames))
-    page = part_of_project_in(
-        value, name, lambda links: (may_be_wanted(link.filename) for link in links)
-    )
+    is_of_release = release_filter(name, map(version_in, filenames))
+
+    def choose(links: Sequence[FileLink]) -> list[bool]:
+        # An invalid name shows no release.
+        return [link.filename in filenames or is_of_release(link.filename) for link in links]
+
+    page = part_of_project_in(value, name, choose)
     if page is None:
         return Project(name), b""
     project = with_files(page, (f for f in page.files if f.url and is_wanted(f.filename)))

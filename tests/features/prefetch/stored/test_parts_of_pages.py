@@ -27,9 +27,10 @@ from tests.lib.wheels import Archive, wheel
 from dpip.features.prefetch.stored.index import OWN, StoredIndex
 from dpip.features.snapshots.stored import StoredSnapshots
 from dpip.resolver.fetch import page_parser
+from dpip.resolver.metadata import sources
 from dpip.resolver.search.facts import ProjectPage
 from dpip.simple import model
-from dpip.simple.codecs import encode_html_page, encode_json_page
+from dpip.simple.codecs import encode_html_page, encode_json_page, html_codec
 from dpip.simple.model import File, Project
 from dpip.simple.page import PageResponse
 from dpip.simple.routing import PRIVATE, uploads_of
@@ -295,7 +296,9 @@ def test_a_page_is_decoded_once_and_then_only_if_it_has_changed(
     # The node has a process of its own, so that only the command's pages are counted.
     with node_process(home, "--index-url", index.url):
         assert long_pages(fetch) == 1
-        assert long_pages(fetch) == 0
+        with recorded_calls(sources.MetadataReader, "_metadata_file") as requested:
+            assert long_pages(fetch) == 0
+        assert requested == []
         assert long_pages(lambda: fetch("--check")) == 0
         first, update = tmp_path / "first.car", tmp_path / "update.car"
         assert long_pages(lambda: create(home, path, "-o", first)) == 0
@@ -303,3 +306,10 @@ def test_a_page_is_decoded_once_and_then_only_if_it_has_changed(
         assert long_pages(lambda: create(home, path, *options)) == 0
         index.add("lamp", wheel("lamp", "10.0"))
         assert long_pages(fetch) == 1
+
+
+@pytest.mark.parametrize("fragment", ["", "md5=", "sha256="])
+def test_only_a_named_sha256_is_certain(fragment: str) -> None:
+    body = f'<a href="lamp-1.0.tar.gz#{fragment}{"a" * 64}">lamp-1.0.tar.gz</a>'.encode()
+    part = html_codec.with_chosen_files(body, lambda links: [not link.sha256 for link in links])
+    assert (part == b"") == (fragment == "sha256=")

@@ -346,12 +346,12 @@ def _connected(
     )
     with (
         node.link.announcing_waits(),
+        stored_packages(settings, relayed, upstream, connection) as stored,
         closing(
             PrefetchClient(
-                node, OwnRelay(node, connection, relayed), credentials, guard, quiet=quiet
+                node, OwnRelay(node, connection, relayed), credentials, guard, stored, quiet=quiet
             )
         ) as client,
-        stored_packages(settings, relayed, upstream, connection) as stored,
         StoredRepositories(settings, node.link) as repositories,
     ):
         view = NodeView(stored, client)

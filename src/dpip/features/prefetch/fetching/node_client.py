@@ -45,6 +45,7 @@ if TYPE_CHECKING:
     from dpip.base.http.credentials import Login
     from dpip.base.http.transport import Response
     from dpip.client.proxy.own_commands import HomeNode, OwnRelay
+    from dpip.features.prefetch.stored.packages import StoredPackages
     from dpip.ipc.answers import ReportedError
     from dpip.resolver import LoginGuard
 
@@ -88,12 +89,14 @@ class PrefetchClient:
         relay: OwnRelay,
         credentials: Mapping[str, Login],
         login_guard: LoginGuard,
+        stored: StoredPackages,
         *,
         quiet: bool,
     ) -> None:
         self.node = node
         self.relay = relay
         self._credentials = credentials
+        self._stored = stored
         self._reading = Progress("resolving", quiet=quiet, in_logs=True)
         self._loading = Progress("downloading", unit="B", quiet=quiet, in_logs=True)
         self._patience = Patience()
@@ -141,6 +144,7 @@ class PrefetchClient:
                 connection=self.relay.connection,
                 relay=self.relay,
                 relay_kind=RelayKind.FILTER,
+                stored_metadata=lambda wheel: self._stored.for_file(wheel).stored_metadata(wheel),
                 may_build=False,
                 # Any wheel can require a folder. The project's own are read before it resolves.
                 project_folders=(),

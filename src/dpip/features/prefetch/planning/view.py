@@ -55,8 +55,9 @@ class IndexView:
             return False
         if order.has_only_links:
             return True
-        self.page(name, "", order)
-        self.wait_for_pages()
+        if not self.is_offline:
+            self.page(name, "", order)
+            self.wait_for_pages()
         places = OfferedPackages(self.stored, order).asked_for(name)
         return not any(
             place.has_page(name) or self.stored.unanswered(index, [name])

@@ -7,7 +7,7 @@ An index is named by its URL, and the node's own index by `OWN`. Archives by URL
 from __future__ import annotations
 
 from contextlib import contextmanager
-from functools import cache, cached_property
+from functools import cache, cached_property, lru_cache
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 from urllib.parse import urlsplit
 
@@ -64,6 +64,8 @@ if TYPE_CHECKING:
     from dpip.store.catalog.catalog import Catalog
     from dpip.store.catalog.records import PageRecord
 
+MAX_PAGES = 300
+"""Number of parsed pages that are kept in memory."""
 OWN = "http://node.invalid/simple/"
 """In place of a URL: the node's own index. All stored pages have their links below this host."""
 
@@ -129,6 +131,8 @@ class StoredIndex:
         self._links_to_ipfs: dict[int, bool] = {}
         self.project = cache(self._read_project)
         """Returns a project with the files that are stored."""
+        self.listed = lru_cache(MAX_PAGES)(self._read_listed)
+        """Returns a project with the files on its stored page that may be of a version, or all."""
 
     @cached_property
     def connection(self) -> ConnectionSettings:
@@ -197,7 +201,7 @@ class StoredIndex:
         """Return whether the page of a project is stored."""
         if self.page_record(name) and self._catalog.revision(name) is not None:
             return True
-        return self._read_page(name, None) is not None
+        return isinstance(self.listed(name, None), ProjectPage)
 
     def has_other_source(self, name: str) -> bool:
         """Return whether a stored project is private, routed, or from a followed index."""
@@ -211,8 +215,7 @@ class StoredIndex:
             self._links_to_ipfs[revision] = page_parts.links_to_ipfs(self._catalog, name)
         return self._links_to_ipfs[revision]
 
-    def listed(self, name: str, version: str | None) -> ProjectPage | UnavailableFact:
-        """Return a project with the files on its stored page that may be of a version, or all."""
+    def _read_listed(self, name: str, version: str | None) -> ProjectPage | UnavailableFact:
         part = self._read_page(name, None if version is None else [version])
         return part.offered.project() if part else not_stored(name)
 
@@ -287,9 +290,11 @@ class StoredIndex:
             hashes = [link.sha256 for link in links]
             # A file without a hash may be stored under another key.
             stored = {None, *self._catalog.stored_keys(filter(None, hashes))}
+            # Rules withhold a file by its name, which a page may list twice.
+            names = {link.filename for link in links if link.sha256 in stored}
             return [
-                sha256 in stored or (bool(versions) and is_of_versions(link.filename))
-                for link, sha256 in zip(links, hashes, strict=True)
+                link.filename in names or (bool(versions) and is_of_versions(link.filename))
+                for link in links
             ]
 
         return page_parts.part_of_project(self._catalog, name, choose)
@@ -312,9 +317,13 @@ class StoredIndex:
         except DpipError as error:
             return UnavailableFact("broken", error.message)
 
+    def stored_metadata(self, wheel: CandidateFile) -> bytes | None:
+        """Return the METADATA of a wheel, if the node can send it without the index."""
+        record = self._catalog.file(self.key_of(wheel), wheel.filename)
+        return self._catalog.metadata(record) if record else None
+
     def _metadata(self, file: CandidateFile) -> bytes:
-        record = self._catalog.file(self.key_of(file), file.filename)
-        if record and file.kind == "wheel" and (stored := self._catalog.metadata(record)):
+        if file.kind == "wheel" and (stored := self.stored_metadata(file)):
             return stored
         with self.opened(file) as path:
             return metadata_without_build(path, file)
