@@ -19,6 +19,7 @@ from dpip.features.snapshots import importing
 from dpip.features.snapshots.importing import MissingBlocks, roots_of
 from dpip.ipfs import car
 from dpip.ipfs.unixfs import nodes
+from dpip.store.databases import Databases
 
 pytestmark = pytest.mark.process
 LAMP, NEW_LAMP = wheel("lamp", "1.0"), wheel("lamp", "2.0")
@@ -174,9 +175,25 @@ def test_an_update_costs_only_the_projects_that_it_changes(tmp_path: Path, count
     )
 
 
-def test_an_update_is_refused_if_an_archive_of_its_base_is_gone(tmp_path: Path) -> None:
+def test_an_update_records_the_files_of_its_base_in_a_new_catalog(tmp_path: Path) -> None:
     export(tmp_path / "a.car", [DESK, LAMP])
     export(tmp_path / "b.car", [DESK, NEW_LAMP], since=tmp_path / "a.car")
     snapshot(tmp_path / "site", "use", tmp_path / "a.car")
-    next((tmp_path / "site").rglob(DESK.filename)).unlink()
+    for path in (tmp_path / "site").glob("cache.db*"):
+        path.unlink()
+    snapshot(tmp_path / "site", "use", tmp_path / "b.car")
+    with Databases(tmp_path / "site") as databases:
+        assert databases.catalog.is_stored(DESK.sha256)
+
+
+@pytest.mark.parametrize("is_gone", [True, False])
+def test_an_update_is_refused_if_an_archive_of_its_base_is_gone_or_damaged(
+    tmp_path: Path, *, is_gone: bool
+) -> None:
+    export(tmp_path / "a.car", [DESK, LAMP])
+    export(tmp_path / "b.car", [DESK, NEW_LAMP], since=tmp_path / "a.car")
+    snapshot(tmp_path / "site", "use", tmp_path / "a.car")
+    (stored := next((tmp_path / "site").rglob(DESK.filename))).unlink()
+    if not is_gone:
+        stored.write_bytes(bytes(len(DESK.content)))
     assert DESK.filename in snapshot(tmp_path / "site", "use", tmp_path / "b.car", code=1).stderr

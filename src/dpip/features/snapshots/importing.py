@@ -9,7 +9,7 @@ approval, while a tool that uses a gateway reads the HTML pages, and can ask for
 blocks can still carry bytes that no path leads to, as any archive can.
 
 Blocks that the file lacks may be in the home: an update leaves out those of its base. A project
-whose directory is that of an imported base has been verified and stored, and is only listed.
+whose directory is that of an imported base is stored already, so its files are only hashed.
 """
 
 from __future__ import annotations
@@ -116,6 +116,13 @@ class VerifiedIndex:
         return {directory.multihash for directory in self.unchanged.values()}
 
 
+class NamedBase(NamedTuple):
+    """The public root that an update names as its base, and the catalog that may have its files."""
+
+    root: CID
+    catalog: Catalog
+
+
 class _KnownProject(NamedTuple):
     """A project that an earlier import has verified and stored."""
 
@@ -129,12 +136,12 @@ def verified(
     archives: Archives,
     private_files: PrivateFiles,
     progress: ShowProgress,
-    base: CID | None = None,
+    base: NamedBase | None = None,
 ) -> Iterator[VerifiedIndex]:
     """Verify a CAR file, and unpack its archives; those that are left are deleted in the end.
 
     The home's private files do not stand in for missing blocks, because a file can name any hash.
-    What the file shares with its `base` is not verified again, if the home has imported that.
+    What the file shares with its `base` is only hashed again, if the home has imported that.
     Raises BadSnapshot, DiskFull, HomeNotWritable, and OSError for the file.
     """
     scratch = archives.files.scratch
@@ -180,15 +187,16 @@ def verified(
 def _unchanged(
     path: Path,
     blocks: car.FileBlockstore,
-    base: CID,
+    base: NamedBase,
     archives: Archives,
     private_files: PrivateFiles,
 ) -> dict[str, _KnownProject]:
-    """Return the public projects that are as in an imported base, and still have their archives."""
-    if not any(name.startswith(import_pin(base).name) for name in archives.pins.names_of(base)):
+    """Return the public projects that are as in an imported base, and whose archives are intact."""
+    pin_names = archives.pins.names_of(base.root)
+    if not any(name.startswith(import_pin(base.root).name) for name in pin_names):
         return {}
     budgeted = _with_one_budget(blocks)
-    of_base = _root_entries(path, budgeted, base)
+    of_base = _root_entries(path, budgeted, base.root)
     projects = {}
     for name, directory in _projects_among(_root_entries(path, budgeted, blocks.roots[0])):
         if of_base.get(name) != directory:
@@ -199,15 +207,27 @@ def _unchanged(
         listed: list[Listed] = []
         for file in page.files:
             sha256 = file.sha256 or ""
-            archive = archives.find(sha256) if archives.has(sha256, file.filename) else None
-            if archive is None or private_files.is_private(sha256):
+            size = _size_if_intact(archives, sha256, file.filename)
+            is_recorded = base.catalog.is_stored(sha256)
+            if size is None or not is_recorded or private_files.is_private(sha256):
                 break
             metadata = entries.get(f"{file.filename}.metadata")
-            stored = SnapshotFile(name, file.filename, sha256, archive.size)
+            stored = SnapshotFile(name, file.filename, sha256, size)
             listed.append((stored, entries[file.filename], metadata))
         else:
             projects[name] = _KnownProject(directory, listed)
     return projects
+
+
+def _size_if_intact(archives: Archives, sha256: str, filename: str) -> int | None:
+    """Return the size of a complete stored file; None if that is missing or damaged."""
+    if archives.find(sha256) is None or (whole := archives.files.find(sha256, filename)) is None:
+        return None
+    digest = hashlib.sha256()
+    with contextlib.suppress(OSError), whole.open() as file:
+        while data := file.read(2**20):
+            digest.update(data)
+    return whole.size if digest.hexdigest() == sha256 else None
 
 
 def file_blocks(path: Path, source: BinaryIO, stored: Blockstore) -> car.FileBlockstore:

@@ -28,7 +28,13 @@ from dpip.features.snapshots.common import (
     print_coverage,
     summary_of,
 )
-from dpip.features.snapshots.importing import BadSnapshot, MissingBlocks, files_of, verified
+from dpip.features.snapshots.importing import (
+    BadSnapshot,
+    MissingBlocks,
+    NamedBase,
+    files_of,
+    verified,
+)
 from dpip.features.snapshots.updates import SnapshotListing, base_of, check_blocks, read_update
 from dpip.ipfs import CID
 from dpip.simple.filenames import is_distribution_of
@@ -130,7 +136,8 @@ def verified_file(
     private_files = PrivateFiles.of(databases, archives)
     with with_file_errors(), Progress("verifying", unit="B", quiet=quiet) as progress:
         try:
-            base = base_of(path) if trusts_base else None
+            root = base_of(path) if trusts_base else None
+            base = None if root is None else NamedBase(root, databases.catalog)
             with verified(path, archives, private_files, progress.show, base) as index:
                 yield index
         except MissingBlocks:
