@@ -140,9 +140,14 @@ def verified_file(
             base = None if root is None else NamedBase(root, databases.catalog)
             with verified(path, archives, private_files, progress.show, base) as index:
                 yield index
-        except MissingBlocks:
-            update = read_update(path)
-            if update is None or archives.pins.names_of(update.base.root):
+        except MissingBlocks as missing:
+            if (update := read_update(path)) is None:
+                raise
+            if archives.pins.names_of(update.base.root):
+                missing.hint = (
+                    "copy the file again; if the base has that part, its stored copy is lost or"
+                    f" damaged, so run `dpip snapshot use` with the base again: {update.base.root}"
+                )
                 raise
             raise MissingBase(
                 f"{path} is an update, and its base is not stored here: {update.base.root}",
