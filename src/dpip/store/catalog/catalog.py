@@ -194,6 +194,11 @@ class Catalog:
         row = self._one(f"SELECT value, revision FROM pages {OF_PAGE}", *page)
         return None if row is None else self._decode_value(name, *row)
 
+    def page_value(self, name: str) -> bytes:
+        """Return a page as it is stored, for the functions of `page_values`; empty if it is not."""
+        row = self._one(f"SELECT value FROM pages {OF_PAGE}", self.index_url, name)
+        return b"" if row is None else bytes(row[0])
+
     def _index(self, name: str, search: str, is_wanted: Callable[[FileLink], bool]) -> PageIndex:
         """Return the index of a page. It may lack the files that a search does not want.
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from dpip.base.errors import UsageError
-from dpip.cache.files.traffic import MissReason, Traffic
+from dpip.cache.files.traffic import BytesBySource, MissReason, Traffic
 from dpip.features.peers.discovery.addresses import PeerAddresses
 from dpip.features.peers.peer import Peer, PeerLocation
 from dpip.features.peers.transfer.rules import ancestors, ranked_before
@@ -100,7 +100,8 @@ def test_invalid_statistics_count_as_zero(text: str) -> None:
     assert Traffic.decode(text).encode() == Traffic().encode()
 
 
-def test_a_file_from_the_node_of_a_team_counts_as_one_from_a_peer() -> None:
+def test_a_file_from_the_node_of_a_team_is_not_one_from_a_peer() -> None:
     traffic = Traffic()
     traffic.count_download({"team": 700}, MissReason.ABSENT, 0)
-    assert [traffic.total[key] for key in ("peer_files", "peers", "peer_received")] == [1, 700, 700]
+    assert BytesBySource.of(traffic.total) == BytesBySource(cache=0, peers=0, team=700, upstream=0)
+    assert (traffic.total["peer_files"], traffic.total["peer_received"]) == (0, 0)

@@ -24,6 +24,7 @@ from tests.lib.nodes import node_process
 from tests.lib.stand_ins import recorded_calls
 from tests.lib.wheels import Archive, wheel
 
+from dpip.features.prefetch.stored import page_parts
 from dpip.features.prefetch.stored.index import OWN, StoredIndex
 from dpip.features.snapshots.stored import StoredSnapshots
 from dpip.resolver.fetch import page_parser
@@ -35,7 +36,6 @@ from dpip.simple.model import File, Project
 from dpip.simple.page import PageResponse
 from dpip.simple.routing import PRIVATE, uploads_of
 from dpip.store.archives.content_store import opened
-from dpip.store.catalog import page_parts
 from dpip.store.catalog.records import PageRecord
 from dpip.store.databases import Databases
 

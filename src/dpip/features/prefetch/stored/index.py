@@ -20,6 +20,7 @@ from dpip.base.pip.config import connection_settings
 from dpip.base.pip.indexes import public_index
 from dpip.client.command.named_files import as_requested
 from dpip.features.guard.rules import NoticeKind, listed_files
+from dpip.features.prefetch.stored import page_parts
 from dpip.node.index.deleted_files import kept_files, restorable_files, with_deleted, yanked_entry
 from dpip.node.index.extended_pages import with_uploads
 from dpip.resolver.search.facts import (
@@ -40,7 +41,6 @@ from dpip.simple.model import File, Project
 from dpip.simple.names import possible_projects, project_from_filename, version_in
 from dpip.simple.routing import DEFAULT_SOURCE, uploads_of
 from dpip.store.archives.content_store import ipfs_errors
-from dpip.store.catalog import page_parts
 from dpip.store.catalog.file_records import OWN_INDEX, OWNER_URLS, FileRecord
 from dpip.store.catalog.url_contents import (
     LINKS,

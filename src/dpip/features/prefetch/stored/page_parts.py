@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from dpip.store.catalog.page_rows import OF_PAGE
 from dpip.store.catalog.page_values import has_text, part_of_project_in
 
 if TYPE_CHECKING:
@@ -14,7 +13,7 @@ if TYPE_CHECKING:
 
 def part_of_project(catalog: Catalog, name: str, choose: ChooseFiles) -> Project | None:
     """Return `Catalog.project` with the chosen files and few others."""
-    if part := part_of_project_in(_value(catalog, name), name, choose):
+    if part := part_of_project_in(catalog.page_value(name), name, choose):
         return catalog.with_known_facts(part)
     # The page is missing, only in memory, or damaged, which this notes.
     return catalog.project(name)
@@ -22,11 +21,6 @@ def part_of_project(catalog: Catalog, name: str, choose: ChooseFiles) -> Project
 
 def links_to_ipfs(catalog: Catalog, name: str) -> bool:
     """Return whether a snapshot or a followed index has added a file to a stored page."""
-    if not has_text(_value(catalog, name), b"ipfs:"):
+    if not has_text(catalog.page_value(name), b"ipfs:"):
         return False
     return any(url.startswith("ipfs://") for url in catalog.file_urls(name).values())
-
-
-def _value(catalog: Catalog, name: str) -> bytes:
-    rows = catalog.read(f"SELECT value FROM pages {OF_PAGE}", catalog.index_url, name)
-    return bytes(rows[0][0]) if rows else b""
