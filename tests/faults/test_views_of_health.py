@@ -123,9 +123,12 @@ def test_a_plain_node(upstream, tmp_path, fault, has_pages):
             assert running.ask("/simple/bulb/").status == 200
             running.wait_until_idle()
         upstream.suffer(fault)
-        assert running.ask("/simple/lamp/").status >= 400
+        # Without a stored page, one name with 403 may be one that an object store lacks.
+        names = ["lamp", "desk"] if fault == FAULTS["403"] and not has_pages else ["lamp"]
+        for name in names:
+            assert running.ask(f"/simple/{name}/").status >= 400
         assert_upstream_is_shown(running, fault)
-        assert metric(running, "dpip_package_failures_total") == 1
+        assert metric(running, "dpip_package_failures_total") == len(names)
         if has_pages:
             assert running.ask("/simple/bulb/").status == 200
         upstream.mend()
@@ -213,7 +216,7 @@ def test_one_denied_name_is_no_outage(tmp_path, status, was_stored):
         assert metric(running, "dpip_upstream_up") == 1
 
 
-@pytest.mark.parametrize(("of_name", "of_list"), [(403, 404), (403, 200), (200, 404)])
+@pytest.mark.parametrize(("of_name", "of_list"), [(403, 403), (403, 404), (403, 200), (200, 404)])
 def test_nor_is_it_for_a_new_node_whose_index_has_no_list(tmp_path, of_name, of_list):
     with Denying() as index, node(tmp_path, "--index-url", index.url, **PROMPT) as running:
         index.statuses |= {"/simple/": of_list, "/simple/bulb/": of_name}

@@ -80,8 +80,8 @@ class CrossCheck:
 
     async def _check(self) -> DpipError | None:
         """Return the first error if upstream sends nothing that it should have."""
-        doubt = self._upstream.health.doubt
-        if doubt is None:
+        health = self._upstream.health
+        if (doubt := health.doubt) is None:
             return None
         errors: list[DpipError] = []
         try:
@@ -90,10 +90,7 @@ class CrossCheck:
                 if (error := await self._request_page(record)) is None:
                     return None
                 errors.append(error)
-            denied = {record.name for record in records}
-            if isinstance(doubt, UpstreamUnavailable) and doubt.project:
-                denied.add(doubt.project)
-            if len(denied) > 1:
+            if errors and len(health.doubted_projects | {record.name for record in records}) > 1:
                 # A list may be open, or come from a cache, while no page does.
                 return errors[0]
             if await (await self._upstream.client()).lists_projects():
@@ -102,7 +99,11 @@ class CrossCheck:
         except FileNotFound:
             list_status = 404
         except DpipError as error:
-            return errors[0] if errors else error
+            if errors:
+                return errors[0]
+            # An object store denies its list too, and a new node knows no name that it has.
+            may_be_unknown_name = _status_of(error) == 403 and len(health.doubted_projects) < 2
+            return None if may_be_unknown_name else error
         # An index need not have a list. Then one error counts only if the list is answered alike.
         first = errors[0] if errors else doubt
         return first if _status_of(first) in {list_status, None} else None

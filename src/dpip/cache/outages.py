@@ -97,6 +97,8 @@ class HostHealth:
         """Set at each failure, for a task that watches the host."""
         self.doubt: DpipError | None = None
         """The last error that may concern one project, or all; None once a page has come."""
+        self.doubted_projects: set[str] = set()
+        """The first two projects with such an error since the last page."""
         self.has_doubt = asyncio.Event()
         """Set at each such error, for a task that finds out which it is."""
         self.last_page: str | None = None
@@ -183,7 +185,7 @@ class HostHealth:
             # Pages would not show whether the host of the files accepts the node's login.
             is_denial = isinstance(error, AccessDenied) and not (is_file and error.is_host_failure)
             if is_denial or _is_notice(error):
-                self.note_doubt(error)
+                self.note_doubt(error, error.project)
             if error.is_host_failure:
                 self.note_failure(error, began)
             else:
@@ -230,15 +232,18 @@ class HostHealth:
         self._may_be_back = False
         self.has_failed.set()
 
-    def note_doubt(self, error: DpipError) -> None:
+    def note_doubt(self, error: DpipError, project: str = "") -> None:
         """Note an error that may concern one project, or all."""
         self.doubt = error
+        if project and len(self.doubted_projects) < 2:
+            self.doubted_projects.add(project)
         self.has_doubt.set()
 
     def note_page(self, name: str) -> None:
         """Note that the index has sent a page, so it does not refuse all projects."""
         self.last_page = name
         self.doubt = self.general_failure = None
+        self.doubted_projects.clear()
         self.has_doubt.clear()
 
     def note_portal(self) -> None:

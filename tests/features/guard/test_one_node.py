@@ -301,7 +301,8 @@ def test_alarms_in_status_metrics_and_explain(home: Path, index: FixtureIndex) -
 
         for argv in ([], ["demo==1.0"], ["demo==2.0", "other"]):
             assert main(["rules", "dismiss", *argv, "--home", str(home)]) == 2
-        assert b"dpip rules dismiss demo==2.0" in ask(f"{running.url}/")[1]
+        owner = f"Bearer {running.node.core.owner.token()}"
+        assert b"dpip rules dismiss demo==2.0" in running.ask("/", Authorization=owner).body
         assert f"Dismissed vanished: {NEW.filename}" in command(home, "rules", "dismiss", "Demo")
         assert b'dpip_guard_alarms{kind="vanished"} 0.0' in ask(f"{running.url}/metrics")[1]
     with node(home) as running:

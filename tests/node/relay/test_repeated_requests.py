@@ -47,7 +47,8 @@ OLD, NEW = wheel("lamp", "1.0"), wheel("lamp", "2.0")
 _WORK_FOR_ALL_FILES = (
     (json_codec, "decode_json_page"),
     (json_codec, "encode_json_page"),
-    (json_codec, "_with_files"),
+    (json_codec, "with_chosen_files"),
+    (html_codec, "with_chosen_files"),
     (html_codec, "decode_html_page"),
     (html_codec, "encode_html_page"),
     (host_links, "_links"),

@@ -156,7 +156,7 @@ class ToolClient(PageClient):
         failure = IndexFailure(response)
         if answer is not IndexAnswer.NO_PROJECT and self._nearest is not None:
             # The tool has asked upstream as the node would have.
-            self.health.note_doubt(failure)
+            self.health.note_doubt(failure, name)
         if answer is not IndexAnswer.UNUSABLE:
             raise IndexRefusal(name, response, answer)
         self.health.note_portal()
