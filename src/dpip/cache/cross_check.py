@@ -21,16 +21,16 @@ from dpip.base.errors import DpipError
 from dpip.base.http.async_transport import is_for_stranger
 from dpip.base.http.urls import REDIRECTS
 from dpip.cache.configured import LONGEST_BACKOFF
+from dpip.cache.outages import is_notice
 from dpip.cache.pages.clients import IndexFailure
 from dpip.cache.stored_pages import stored_page
-from dpip.simple.answers import NOT_A_PAGE, Stored
+from dpip.simple.answers import Stored
 from dpip.simple.repository import (
     AccessDenied,
     FileNotFound,
     NoResponse,
     ProjectNotFound,
     UpstreamInvalid,
-    UpstreamUnavailable,
 )
 from dpip.simple.routing import DEFAULT_SOURCE
 
@@ -146,5 +146,4 @@ def _status_of(error: DpipError) -> int | None:
     if isinstance(error, AccessDenied):
         # A redirect leads to a form to sign in.
         return 200 if error.status in REDIRECTS else error.status
-    is_notice = isinstance(error, UpstreamUnavailable) and error.cause == NOT_A_PAGE
-    return 200 if is_notice or isinstance(error, UpstreamInvalid) else None
+    return 200 if is_notice(error) or isinstance(error, UpstreamInvalid) else None

@@ -180,11 +180,11 @@ class HostHealth:
         try:
             yield
         except UpstreamUnavailable as error:
-            if _is_notice(error):
+            if is_notice(error):
                 self.note_portal()
             # Pages would not show whether the host of the files accepts the node's login.
             is_denial = isinstance(error, AccessDenied) and not (is_file and error.is_host_failure)
-            if is_denial or _is_notice(error):
+            if is_denial or is_notice(error):
                 self.note_doubt(error, error.project)
             if error.is_host_failure:
                 self.note_failure(error, began)
@@ -211,7 +211,7 @@ class HostHealth:
         self._notice_wake()
         self._end_outage()
         # A 503 or a denial may be about one project, whose back-off other answers must not end.
-        if isinstance(self.failure, NoResponse) or (self.failure and _is_notice(self.failure)):
+        if isinstance(self.failure, NoResponse) or is_notice(self.failure):
             self.recoveries += 1
         self._answered_at, self.failure = time.monotonic(), None
         self.has_ever_answered = True
@@ -435,8 +435,9 @@ class HostHealth:
         self._may_be_back = not (self._has_timed_out and is_recent)
 
 
-def _is_notice(error: UpstreamUnavailable) -> bool:
-    return error.cause == NOT_A_PAGE
+def is_notice(error: DpipError | None) -> bool:
+    """Return whether an index has sent a notice, or a form to sign in, in place of a page."""
+    return isinstance(error, UpstreamUnavailable) and error.cause == NOT_A_PAGE
 
 
 def _authority(url: str) -> str:

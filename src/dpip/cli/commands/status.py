@@ -172,9 +172,9 @@ def _work_fields(
         fields.append(_stranger_field(access, loaded, is_for_readers=is_for_readers))
     savings = facts["savings"]
     has_team = any(report.has_team for report in reports)
-    has_used_peers = facts.get("files_from_peers", 0) > 0 or savings.get("team_bytes", 0) > 0
+    has_used_nodes = facts.get("files_from_peers", 0) > 0 or savings.get("team_bytes", 0) > 0
     has_no_downloads = savings["percent"] is None
-    if has_used_peers or not is_alone(facts, loaded) or (has_team and has_no_downloads):
+    if has_used_nodes or not is_alone(facts, loaded) or (has_team and has_no_downloads):
         fields.append(Field("savings", savings["text"]))
     elif has_team or savings["saved_bytes"]:
         # Without peers, it would be no reason that none of them had a file.

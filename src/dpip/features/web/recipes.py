@@ -20,8 +20,8 @@ _OF_DPIP = re.compile(r"(?:^|(?<=&& ))(?=dpip )(?!.* --home\b)", re.MULTILINE)
 def command_for(visitor: Visitor, home: Path, lines: str) -> str:
     """Return commands for a visitor of the node with the data directory `home`.
 
-    For its owner, dpip's commands name the directory. They would otherwise act
-    on the default one, which is another node. Not all of them have `--home`, so a variable says it.
+    For its owner, dpip's commands name the directory. They would otherwise act on the default one,
+    which is another node. Not all of them have `--home`, so a variable says it.
     """
     if not visitor.is_owner or home == default_home():
         return lines

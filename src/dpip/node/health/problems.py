@@ -28,9 +28,9 @@ from typing import TYPE_CHECKING
 from dpip.archives import RemoteStoreError
 from dpip.base.errors import DpipError
 from dpip.base.system.files import NO_SPACE
+from dpip.cache.outages import is_notice
 from dpip.ipfs.disk import SharedArchiveStore
-from dpip.simple.answers import NOT_A_PAGE
-from dpip.simple.repository import AccessDenied, UpstreamInvalid, UpstreamUnavailable
+from dpip.simple.repository import AccessDenied, UpstreamInvalid
 from dpip.store.archives.uploads import ObjectStoreUnavailable
 from dpip.store.checks.problems import DAMAGE, Problem, problems_of_home, status_of
 
@@ -243,8 +243,7 @@ def fault_of(failure: DpipError) -> str:
     """Return what an index with this error does, in words that everybody may see."""
     if isinstance(failure, AccessDenied):
         return "refuses this node"
-    is_notice = isinstance(failure, UpstreamUnavailable) and failure.cause == NOT_A_PAGE
-    if is_notice or isinstance(failure, UpstreamInvalid):
+    if is_notice(failure) or isinstance(failure, UpstreamInvalid):
         return "sends something else than its pages, such as a notice"
     return "does not answer"
 
