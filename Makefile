@@ -165,10 +165,28 @@ test-processes: $(STAMP) ## first: Run the tests that start nodes and other prog
 	$(PYTEST) -m "process and not (full or alone or laptop or long or outside)"
 	cd koinode && $(PYTEST) -m "process and not full"
 
+# `make test-full PART=2` runs one part, and .ci/run has a step for each. The last part has the tests
+# that must run one at a time, and those of koinode. The others share the rest by its recorded cost.
+.PHONY: test-all-rows record-costs
+PARTS := 6
+PART :=
+COSTS := build/costs/full$(PART).jsonl
 test-full: installation ## checks: Run the large tests, and those with browsers and other servers
-	$(WITH_INSTALLED) $(PYTEST) -m "(full or laptop) and not (alone or long or outside)"
+ifneq ($(PART),$(PARTS))
+	rm -f $(COSTS)
+	$(WITH_INSTALLED) $(PYTEST) -m "(full or laptop) and not (alone or long or outside)" \
+		--pairs --costs=$(COSTS) $(if $(PART),--part=$(PART)/$(shell expr $(PARTS) - 1))
+endif
+ifeq ($(filter-out $(PARTS),$(PART)),)
 	$(BIN)/python -m pytest -q -m "alone and not long"
 	cd koinode && $(PYTEST) -n auto -m full
+endif
+
+record-costs: $(STAMP) ## checks: Balance the parts of test-full by what its last runs have cost
+	$(BIN)/python -m tests.lib.parts build/costs/*.jsonl
+
+test-all-rows: installation ## long: Run all rows of the tables of which test-full runs only pairs
+	$(WITH_INSTALLED) $(PYTEST) -m pairwise
 
 # Windows under Wine, and the conditions of a Mac: see docs/development/platforms.md.
 .PHONY: types-platforms test-without-proc test-windows test-windows-short test-platforms

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from collections.abc import Generator, Iterator
     from pathlib import Path
 
-pytest_plugins = ["tests.lib.costs", "tests.lib.fixtures"]
+pytest_plugins = ["tests.lib.costs", "tests.lib.fixtures", "tests.lib.pairs", "tests.lib.parts"]
 # These helpers have the assertions of whole tests, so a failure should show the values.
 pytest.register_assert_rewrite(
     "tests.faults.bad_days", "tests.features.private.packages_in_any_database"

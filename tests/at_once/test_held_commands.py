@@ -62,6 +62,7 @@ def wait_until_small_file_is_stored(user, running):
     "snapshot-file-gc",
     "wheelhouse-file-again",
 )
+@pytest.mark.pairwise
 @pytest.mark.parametrize("other", ["block", "gc", "stop", "restart", "again"])
 @pytest.mark.parametrize("step", STEPS)
 @pytest.mark.parametrize("name", LONG)

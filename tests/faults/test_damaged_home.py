@@ -77,7 +77,8 @@ def problems(home: Path, name: str, index: FixtureIndex) -> Iterator[str]:
                 try:
                     served = fetch(running.url, archive.filename.split("-")[0])
                 except urllib.error.HTTPError as error:
-                    served = error.read()
+                    with error:
+                        served = error.read()
                 if served != archive.content:
                     yield f"{archive.filename} is not served: {served[:300]!r}"
             private = page(running.url, "acme-tool")

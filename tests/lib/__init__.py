@@ -35,7 +35,8 @@ To be independent of the computer that runs the tests:
     programs.py       other programs, which skip a test if they are missing; interpreters.py has
                       other Pythons, and systems.py marks for what Windows lacks
 
-costs.py, installation.py and isolation.py serve `make` and the suites that run without pytest.
+costs.py, installation.py, isolation.py, pairs.py and parts.py serve `make` and the suites that run
+without pytest.
 
 A helper for one subject does not belong here, but in a module beside its tests. No module imports
 a file of tests.

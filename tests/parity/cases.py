@@ -7,6 +7,8 @@ import random
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
+from tests.lib import pairs
+
 PIPS = ("pip", "old-pip", "own-pip")
 """The last is pip with a command that dpip does by itself, if nothing is in doubt."""
 DIMENSIONS = {
@@ -189,36 +191,23 @@ def seeded(count: int, seed: int, selection: Selection) -> list[Case]:
     return list(found)
 
 
-Pair = tuple[tuple[str, str], tuple[str, str]]
-
-
-def pairs_of(case: Case) -> set[Pair]:
-    return set(itertools.combinations(zip(DIMENSIONS, case, strict=False), 2))
+def pairs_of(case: Case) -> set[pairs.Pair]:
+    return pairs.pairs_in(dict(zip(DIMENSIONS, case, strict=False)))
 
 
 def pairwise() -> list[Case]:
-    """Return few cases in which every two values meet that can; always the same ones.
-
-    Greedy: from a random case with a missing pair, change one value at a time for as long as
-    that covers more missing pairs.
-    """
+    """Return few cases in which every two values meet that can; always the same ones."""
     common = {
         name: tuple(value for value in values if (name, value) not in RARE)
         for name, values in DIMENSIONS.items()
     }
-    pool = {case: pairs_of(case) for case in seeded(4000, 0, common)}
-    missing = set().union(*pool.values())
 
-    def gain(case: Case) -> tuple[int, int, int]:
-        cheap_tool = -DIMENSIONS["tool"].index(case.tool)
-        return len((pool.get(case) or pairs_of(case)) & missing), case.state == "cold", cheap_tool
+    def cheapness(case: Case) -> tuple[int, int]:
+        return case.state == "cold", -DIMENSIONS["tool"].index(case.tool)
 
-    chosen = []
-    while missing:
-        best, before = max(pool, key=gain), None
-        while best != before:
-            near = (best._replace(**{name: each}) for name in common for each in common[name])
-            best, before = max([best, *filter(exists, near)], key=gain), best
-        chosen.append(best)
-        missing -= pairs_of(best)
-    return chosen
+    def neighbours(case: Case) -> Iterator[Case]:
+        changes = ({name: value} for name in common for value in common[name])
+        return filter(exists, (case._replace(**change) for change in changes))
+
+    sample = seeded(4000, 0, common)
+    return pairs.choose(sample, pairs_of, preference=cheapness, neighbours=neighbours)

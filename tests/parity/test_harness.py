@@ -104,7 +104,9 @@ def test_a_misspelled_value_is_an_error() -> None:
 
 
 def test_dpip_is_a_black_box() -> None:
-    of_kit = ("isolation", "network", "network_index", "ports", "programs", "waiting", "wheels")
+    of_kit = (
+        "isolation", "network", "network_index", "pairs", "ports", "programs", "waiting", "wheels",
+    )  # fmt: skip
     allowed = ("parity", "lib.costs", *(f"lib.{name}" for name in of_kit))
     suite = Path(__file__).parent
     for path in [*suite.glob("*.py"), *(suite.parent / "lib" / f"{name}.py" for name in of_kit)]:

@@ -16,7 +16,6 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any
-from urllib.error import HTTPError
 
 from tests.attacks.hostile_values.judge import COMMANDS
 from tests.attacks.hostile_values.world import INTRUDER, OIL, Deliveries
@@ -147,8 +146,7 @@ def _as_route_of_another_project(world: Deliveries, liar: Liar) -> Iterator[str]
     assert dpip("rules", "route", "set", "wick", liar.url).returncode == 0
     fetch(f"{running.simple}wick/")
     # It fails if the node notices the lie.
-    with contextlib.suppress(HTTPError):
-        fetch(f"{running.url}/files/{TRUE.sha256}/{TRUE.filename}.metadata")
+    running.ask(f"/files/{TRUE.sha256}/{TRUE.filename}.metadata")
     yield "lamp\n"
 
 

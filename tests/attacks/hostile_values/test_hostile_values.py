@@ -5,6 +5,9 @@ A row has an id such as `pylock.toml:sha256:relative-path`. To run one row, or o
     .venv/bin/pytest tests/attacks/hostile_values -m '' -k pylock.toml:sha256:relative-path
     .venv/bin/pytest tests/attacks/hostile_values -m '' -k uv.lock-git:
 
+`make test-full` runs some rows for each field of each format, such that each value meets each
+format and each name of a field. `make test-all-rows` runs them all.
+
 A command may refuse the value, but must do none of the harm that `judge.py` looks for. pip does not
 run here: where dpip leaves a job to pip, only what dpip has done until then is checked, and the
 lines that it writes for pip's builds.
@@ -37,12 +40,16 @@ pytestmark = [
     pytest.mark.skipif(sys.platform == "win32", reason="the hostile paths are those of POSIX"),
 ]
 
-ROWS = {
-    f"{sample.name}:{field.name}:{value}": (sample, field, value)
+FIELDS = {
+    (sample.name, field.name): field
     for sample in SAMPLES.values()
     for field in fields_of(sample.text, sample.syntax)
-    for value in hostile_values(field, sample.syntax, Path())
 }
+ROWS = [
+    (sample_name, field_name, value_name)
+    for (sample_name, field_name), field in FIELDS.items()
+    for value_name in hostile_values(field, SAMPLES[sample_name].syntax, Path())
+]
 BASIC_ROWS = (
     # Paths
     "pylock.toml:sha256:relative-path",
@@ -102,9 +109,12 @@ def test_each_command_reads_the_honest_sample(world: Deliveries, name: str) -> N
 
 @pytest.mark.promise(name="hostile-values")
 @pytest.mark.full_except(*BASIC_ROWS)
-@pytest.mark.parametrize("row", ROWS)
-def test_a_hostile_value_does_no_harm(world: Deliveries, row: str) -> None:
-    sample, field, name = ROWS[row]
+@pytest.mark.pairwise
+@pytest.mark.parametrize(("sample_name", "field_name", "name"), ROWS, ids=map(":".join, ROWS))
+def test_a_hostile_value_does_no_harm(
+    world: Deliveries, sample_name: str, field_name: str, name: str
+) -> None:
+    sample, field = SAMPLES[sample_name], FIELDS[sample_name, field_name]
     value = filled(hostile_values(field, sample.syntax, world.victim)[name], world.variables)
     before = filled(sample.head + field.before, world.variables)
     text = before + sample.syntax.escape(value) + filled(field.after, world.variables)
@@ -119,7 +129,7 @@ NEVER_ASK_THE_LIAR = {
     ("relative-links", "prefetch"),
 }
 LIE_ROWS = [
-    f"{way}:{lie}:{command}:{habit}"
+    (way, lie, command, habit)
     for way, lie, command, habit in itertools.product(lies.WAYS, lies.LIES, lies.USES, lies.HABITS)
     if (way, command) not in NEVER_ASK_THE_LIAR
 ]
@@ -147,11 +157,17 @@ def results_in_new_home(machine: SharedParts) -> Callable[[str], dict[str, Any]]
 
 @pytest.mark.promise(name="separate-projects")
 @pytest.mark.full_except(*BASIC_LIE_ROWS)
-@pytest.mark.parametrize("row", LIE_ROWS)
+@pytest.mark.pairwise
+@pytest.mark.parametrize(("way", "lie", "command", "habit"), LIE_ROWS, ids=map(":".join, LIE_ROWS))
 def test_a_lie_to_one_project_changes_nothing_for_another(
-    machine: SharedParts, results_in_new_home: Callable[[str], dict[str, Any]], row: str
+    *,
+    machine: SharedParts,
+    results_in_new_home: Callable[[str], dict[str, Any]],
+    way: str,
+    lie: str,
+    command: str,
+    habit: str,
 ) -> None:
-    way, lie, command, habit = row.split(":")
     expected = results_in_new_home(habit)
     assert expected["resolve"] == (0, ["lamp"])
     with Deliveries(machine) as world:

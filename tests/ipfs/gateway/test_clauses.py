@@ -58,6 +58,7 @@ def theirs(fixtures: made.Fixtures, kubo: Kubo) -> Kubo:
     return kubo
 
 
+@pytest.mark.full
 @pytest.mark.parametrize("clause", EVERY, ids=str)
 def test_kubo(fixtures: made.Fixtures, theirs: Kubo, clause: Clause) -> None:
     check(fixtures, clause, functools.partial(over_http, theirs.gateway))

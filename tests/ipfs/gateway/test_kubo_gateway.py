@@ -20,7 +20,7 @@ from dpip.ipfs.cid import CID
 if TYPE_CHECKING:
     from tests.ipfs.kubo.daemon import Kubo
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.full]
 
 COMPARED = (
     "content-type", "content-disposition", "x-ipfs-path", "x-ipfs-roots", "location",
