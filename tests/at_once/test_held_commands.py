@@ -28,6 +28,8 @@ STEPS = {
     "metadata": f"/packages/{LARGE.filename}.metadata",
     "file": f"/packages/{LARGE.filename}",
 }
+HELD = [(name, step) for name in LONG for step in STEPS if (name, step) != ("resolve", "file")]
+"""`dpip resolve` downloads no file, and a skipped row must not count for a pair of values."""
 BLOCK = Command("block lamp --why malware")
 
 
@@ -64,8 +66,7 @@ def wait_until_small_file_is_stored(user, running):
 )
 @pytest.mark.pairwise
 @pytest.mark.parametrize("other", ["block", "gc", "stop", "restart", "again"])
-@pytest.mark.parametrize("step", STEPS)
-@pytest.mark.parametrize("name", LONG)
+@pytest.mark.parametrize(("name", "step"), HELD)
 def test_the_result_is_that_of_one_of_the_two_orders(user, index, name, step, other):
     command, out = LONG[name], user.project / "out"
     with (
