@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import doctest
+import re
 import shlex
 from pathlib import Path
 
 import pytest
 
 import dpip.tools
-from dpip.tools import TOOLS, command_line, lock_files_of, user_agent
+from dpip.tools import TOOLS, Tool, UserAgent, command_line, lock_files_of, user_agent
 
 
 def test_the_example() -> None:
@@ -18,8 +19,16 @@ def test_the_example() -> None:
     assert not failed
 
 
-def test_each_tool_has_a_manual_and_names_of_its_own() -> None:
-    assert all(tool.manual.startswith("https://") for tool in TOOLS)
+@pytest.mark.parametrize("model", [Tool, UserAgent])
+def test_dpip_uses_each_attribute_of_a_tool(model: type) -> None:
+    source = Path(dpip.__file__).parent
+    code = "".join(path.read_text("utf-8") for path in source.rglob("*.py"))
+    attributes = {name for name in vars(model) if not name.startswith("_")}
+    assert attributes
+    assert not attributes - set(re.findall(r"\.(\w+)", code))
+
+
+def test_each_tool_has_names_of_its_own() -> None:
     for kind in ("programs", "agents", "lock_patterns"):
         names = [name for tool in TOOLS for name in getattr(tool, kind)]
         assert len(names) == len(set(names))

@@ -39,6 +39,8 @@ if TYPE_CHECKING:
 TIMEOUT = 60.0
 """Seconds to wait for an answer. `who-has` waits for the members of a team."""
 RESTART_HINT = "run `dpip node restart`"
+ANOTHER_VERSION = "use another version (in a project, `dpip outdated` says how)"
+"""A node's advice about a blocked release. A command that knows the project gives its own."""
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
 

@@ -14,9 +14,9 @@ It compares no names, so that a new tool needs no change there.
 To add a tool, write a subclass of `Tool` (`model.py`), and list it in `TOOLS` (`lookup.py`). The
 defaults are those of a program of which nothing is known, so they are on the safe side.
 
-- A tool that asks indexes itself needs `name`, `manual`, `programs` and `agents`. If it has a lock
-  file, it also needs `lock_name` and `project_file`. `pixi.py` is an example. The options that dpip
-  reads of it are a row in `calls.py`. Its indexes and its projects are read in `projects/`.
+- A tool that asks indexes itself needs `name`, `programs` and `agents`. If it has a lock file, it
+  also needs `lock_name` and `project_file`. `pixi.py` is an example. The options that dpip reads of
+  it are a row in `calls.py`. Its indexes and its projects are read in `projects/`.
 - One that only starts pip or uv is treated like any script, and has no `programs` (`hatch.py`).
 
 The rest of dpip uses the names in `__all__`, and these modules. An import contract in

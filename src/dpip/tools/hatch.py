@@ -1,11 +1,13 @@
-"""hatch. It has no `programs` here: it starts pip or uv, and so is treated like any script."""
+"""hatch. It has no `programs` here: it starts pip or uv, and so is treated like any script.
+
+https://hatch.pypa.io/latest/how-to/environment/select-installer/
+"""
 
 from dpip.tools.model import Tool
 
 
 class _Hatch(Tool):
     name = "hatch"
-    manual = "https://hatch.pypa.io/latest/how-to/environment/select-installer/"
     needs_dpip_run = True
 
 

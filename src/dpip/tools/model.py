@@ -1,4 +1,8 @@
-"""The questions that dpip asks about a package tool, each with the answer for an unknown one."""
+"""The questions that dpip asks about a package tool, each with the answer for an unknown one.
+
+dpip models a tool only to protect a result. So each attribute of `Tool` and `UserAgent` changes
+what is installed, stored, sent or refused, or else its docstring says why a message needs it.
+"""
 
 from __future__ import annotations
 
@@ -24,8 +28,6 @@ class Tool:
 
     name = ""
     """As in messages. In capitals, its variables begin with it."""
-    manual = ""
-    """The URL of its documentation."""
 
     # -- Its commands
 
@@ -36,14 +38,21 @@ class Tool:
     timeout_variables: tuple[str, ...] = ()
     """The variables with the seconds for which it waits for data."""
     clear_cache_command = ""
-    """The command that empties its cache of packages, if that is neither pip's nor uv's."""
+    """The command that empties its cache of packages, if that is neither pip's nor uv's.
+
+    Only for advice: dpip cannot clean that cache, so nothing else gets a blocked file out of it.
+    """
     is_set_up = False
-    """Whether `dpip setup` always makes it use the node."""
+    """Whether `dpip setup` always makes it use the node, so that `dpip doctor` fails otherwise."""
     index_switch: Mapping[str, str] = {}
     """The variables with which it sends nothing to the node that `dpip setup` has named."""
     needs_dpip_run = False
-    """Whether `dpip doctor` says that it uses the node only under `dpip run`."""
+    """Whether it uses the node only under `dpip run`.
+
+    Only for `dpip doctor`, which has to name each installed tool that bypasses the user's rules.
+    """
     reads_pip_settings = False
+    """Whether pip's indexes, trusted hosts and client certificate apply to it."""
     copies_pip_settings = False
     """Whether it writes pip's index into its files, where the node must not appear."""
 
@@ -65,7 +74,10 @@ class Tool:
     lock_omits_project = False
     """Whether it installs the project itself, although the lock file does not list that."""
     locks_again = False
-    """Whether an install updates the lock file if the project has changed."""
+    """Whether an install updates the lock file if the project has changed.
+
+    The packages of such a lock file are then not enough to install without a network.
+    """
 
     # -- Its projects
 
@@ -158,14 +170,15 @@ class UserAgent(NamedTuple):
     """How this very command names another index, as the end of a sentence; empty if not known.
 
     It is a format with `{index}` for the URL, `{name}` for a project on that index, and `{prefix}`
-    for what stands before a command, such as "dpip run -- ".
+    for what stands before a command, such as "dpip run -- ". It is only advice, but the node has
+    refused the command, and plain uv shows no other way out.
     """
     skips_placeholders: bool = False
     """It goes on to other versions after a wheel whose metadata has a wrong name."""
     has_pip_cache: bool = False
     """It takes files from pip's cache without any request (`pip_cache.py`)."""
     is_mirror: bool = False
-    """It asks about all projects."""
+    """It asks about all projects, so the node reads no metadata to describe one to it."""
     appends_blindly: bool = False
     """If it asks for the rest of a file and gets all of it, it keeps the beginning that it has."""
     locks_the_asked_index: bool = False
@@ -179,7 +192,10 @@ class UserAgent(NamedTuple):
     prefers_unyanked_in_installs: bool = False
     """The same, but only known for one run of its `install`: other tools have its User-Agent."""
     quotes_yank_reasons: bool = False
-    """Whether it says why a release is yanked if it finds no other."""
+    """Whether it says why a release is yanked if it finds no other.
+
+    Only for a message: a plain tool must say that a rule has stopped it, and dpip is not there.
+    """
     trusts_cached_pages: bool = False
     """Whether it installs from its cache without any request while a page is fresh there."""
     caches_only_https: bool = False
@@ -189,7 +205,10 @@ class UserAgent(NamedTuple):
     stops_at_page_errors: bool = False
     """Whether it fails at a page with the status 424 or 503, and asks no other index."""
     hides_page_errors: bool = False
-    """Whether it says nothing of a page with an error, but quotes an unknown Content-Type."""
+    """Whether it says nothing of a page with an error, but quotes an unknown Content-Type.
+
+    Only for a message: plain pip would report a fault of the team's server as a missing package.
+    """
     publishes: bool = False
     """Whether it reads a page only to see what it has uploaded, and asks no other index."""
 

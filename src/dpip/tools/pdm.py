@@ -1,4 +1,7 @@
-"""pdm."""
+"""pdm.
+
+https://pdm-project.org/latest/usage/config/
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,6 @@ if TYPE_CHECKING:
 
 class _Pdm(Tool):
     name = "pdm"
-    manual = "https://pdm-project.org/latest/usage/config/"
 
     programs = ("pdm",)
     timeout_variables = ("PDM_REQUEST_TIMEOUT",)

@@ -1,4 +1,7 @@
-"""pip. Its configuration is read by `base/pip/config.py`: all of dpip's requests obey that."""
+"""pip. Its configuration is read by `base/pip/config.py`: all of dpip's requests obey that.
+
+https://pip.pypa.io/en/stable/topics/configuration/
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,6 @@ REFRESH_ALL = {"PIP_REFRESH_PACKAGE": ":all:"}
 
 class _Pip(Tool):
     name = "pip"
-    manual = "https://pip.pypa.io/en/stable/topics/configuration/"
 
     programs = PIP_PROGRAMS
     timeout_variables = ("PIP_TIMEOUT", "PIP_DEFAULT_TIMEOUT")

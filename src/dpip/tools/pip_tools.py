@@ -1,4 +1,7 @@
-"""pip-tools. Its two programs ask through pip, and so have pip's User-Agent."""
+"""pip-tools. Its two programs ask through pip, and so have pip's User-Agent.
+
+https://pip-tools.readthedocs.io/en/stable/
+"""
 
 from __future__ import annotations
 
@@ -29,8 +32,6 @@ def settings_in(path: Path) -> Table:
 
 
 class _PipTools(Tool):
-    manual = "https://pip-tools.readthedocs.io/en/stable/"
-
     def settings_files(self, command: CommandLine) -> Iterator[Path]:
         # Any argument may be an input file.
         yield from usual_settings_files(command.folder, sorted(possible_words(command.argv)))

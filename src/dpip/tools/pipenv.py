@@ -1,4 +1,7 @@
-"""pipenv. It asks through pip, and so has pip's User-Agent."""
+"""pipenv. It asks through pip, and so has pip's User-Agent.
+
+https://pipenv.pypa.io/en/latest/indexes.html
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,6 @@ _PROXY_VARIABLE = (
 
 class _Pipenv(Tool):
     name = "pipenv"
-    manual = "https://pipenv.pypa.io/en/latest/indexes.html"
 
     programs = ("pipenv",)
     # Unlike pip, it writes a lock file, which must not get the node's own links.

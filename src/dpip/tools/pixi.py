@@ -2,6 +2,8 @@
 
 It has uv built in, but reads none of uv's settings. dpip does not read pixi.lock: the node finds
 each locked file by its URL, on the public index or on one that the manifest names.
+
+https://pixi.sh/latest/reference/pixi_manifest/
 """
 
 from __future__ import annotations
@@ -21,7 +23,6 @@ if TYPE_CHECKING:
 
 class _Pixi(Tool):
     name = "pixi"
-    manual = "https://pixi.sh/latest/reference/pixi_manifest/"
 
     programs = ("pixi",)
     needs_dpip_run = True

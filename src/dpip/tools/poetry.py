@@ -1,4 +1,7 @@
-"""poetry."""
+"""poetry.
+
+https://python-poetry.org/docs/repositories/
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,6 @@ if TYPE_CHECKING:
 
 class _Poetry(Tool):
     name = "poetry"
-    manual = "https://python-poetry.org/docs/repositories/"
 
     programs = ("poetry",)
     timeout_variables = ("POETRY_REQUESTS_TIMEOUT",)

@@ -1,4 +1,7 @@
-"""uv. The modules `uv_*.py` have its subcommands, options, folders and settings."""
+"""uv. The modules `uv_*.py` have its subcommands, options, folders and settings.
+
+https://docs.astral.sh/uv/concepts/indexes/
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,6 @@ PROXY_VARIABLE = "UV_PROXY_INDEX"
 
 class _Uv(Tool):
     name = "uv"
-    manual = "https://docs.astral.sh/uv/concepts/indexes/"
 
     programs = UV_PROGRAMS
     timeout_variables = ("UV_HTTP_TIMEOUT",)

@@ -196,6 +196,7 @@ def test_stored_pages_are_explained_without_blaming_the_node_or_a_lock() -> None
     [locked] = report.lines()
     assert locked.startswith("note: index.example not reached")
     assert "newer releases" not in locked
+    assert locked.endswith("the lock file is unchanged")
 
 
 @pytest.mark.full

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 from dpip.base.files.text import text_of
 from dpip.client.command.lock_files import LockText, packages_in
+from dpip.ipc.admin import ANOTHER_VERSION
 from dpip.projects.upgrades import advice_to_upgrade
 from dpip.tools import TOOLS
 from dpip.tools.files import nearest
@@ -16,15 +17,13 @@ if TYPE_CHECKING:
 
     from dpip.tools import CommandLine
 
-_REFERRAL = "`dpip outdated`"
-
 
 def hint_for_project(command: CommandLine, package: str, hint: str) -> str:
     """Return the node's hint about a package, or a better one if the command's project locks it.
 
-    The node knows no project, so where another release would help, it refers to `dpip outdated`.
+    The node knows no project, so where another release would help, its hint has `ANOTHER_VERSION`.
     """
-    locked = _lock_with(command, package) if _REFERRAL in hint else None
+    locked = _lock_with(command, package) if ANOTHER_VERSION in hint else None
     if locked is None:
         return hint
     lock, version = locked

@@ -113,7 +113,7 @@ class ProxyReport:
         self.has_snapshots = False
         """Whether the node uses snapshots, whose purpose is to install without a network."""
         self.is_locked = False
-        """Whether the command has installed the versions of a lock file, and has chosen none."""
+        """Whether the command has installed from a lock file, and has left that unchanged."""
 
     def unanswered_urls(self) -> set[str]:
         """Return the URLs whose request has failed, or has been waiting for a long time."""
@@ -211,7 +211,7 @@ class ProxyReport:
             return [("note", text)]
         label, effect = "warning", "newer releases may exist"
         if self.is_locked:
-            label, effect = "note", "the locked versions are not affected"
+            label, effect = "note", "the lock file is unchanged"
         texts = []
         if hosts:
             texts.append(f"{_join(hosts)} not reached, so dpip used what it had stored; {effect}")

@@ -34,6 +34,7 @@ from packaging.version import InvalidVersion, Version
 
 from dpip.base.errors import DpipError, UsageError
 from dpip.base.times import moment, parse_time
+from dpip.ipc.admin import ANOTHER_VERSION
 from dpip.simple.codecs import file_keys
 from dpip.simple.model import is_valid_name
 from dpip.simple.names import normalize, version_in
@@ -82,7 +83,6 @@ class NoticeKind(enum.StrEnum):
     VANISHED = "vanished"
 
 
-ANOTHER_VERSION = "use another version (in a project, `dpip outdated` says how)"
 WITHHELD = frozenset({NoticeKind.BLOCKED, NoticeKind.COOLDOWN})
 """The kinds of notices that say why a file is not served."""
 

@@ -48,7 +48,6 @@ from dpip.features.guard.policy.events import SignedRuleEvents
 from dpip.features.guard.policy.policy import MAX_REMEMBERED, ClientActivity
 from dpip.features.guard.policy.store import EndedCommand, Install, add_rulings
 from dpip.features.guard.rules import (
-    ANOTHER_VERSION,
     WITHHELD,
     Action,
     NoticeKind,
@@ -57,6 +56,7 @@ from dpip.features.guard.rules import (
     issuer_name,
     short_line,
 )
+from dpip.ipc.admin import ANOTHER_VERSION
 from dpip.node.for_commands.page_explanation import explain_page
 from dpip.node.interfaces.explainer import Explainer, Refusal
 from dpip.node.interfaces.service import Service
