@@ -105,6 +105,8 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Any, Any]:
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
     """Print the tables. The cases of a parametrized test are added up."""
+    if hasattr(terminalreporter.config, "workerinput"):
+        return  # The main process gets the reports of all workers.
     tests, folders = defaultdict(list), defaultdict(list)
     reports = (report for of_outcome in terminalreporter.stats.values() for report in of_outcome)
     costs = {report.nodeid: Cost(*report.cost) for report in reports if hasattr(report, "cost")}

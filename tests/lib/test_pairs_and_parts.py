@@ -34,7 +34,7 @@ def pairs_of(row: tuple[str, ...]) -> set[pairs.Pair]:
 
 def passed_tests(folder: Path, *options: str) -> list[str]:
     (folder / "pytest.ini").write_text("[pytest]\nmarkers = pairwise\n")
-    plugins = ["tests.lib.pairs", "tests.lib.parts", "xdist", "randomly"]
+    plugins = ["tests.lib.costs", "tests.lib.pairs", "tests.lib.parts", "xdist", "randomly"]
     done = subprocess.run(
         [sys.executable, "-m", "pytest", "-rp", *(f"-p{name}" for name in plugins), *options],
         cwd=folder,
@@ -91,6 +91,14 @@ def test_each_test_is_in_exactly_one_part_even_if_the_seeds_differ(tmp_path: Pat
             tmp_path, "--pairs", f"--part={number}/3", f"--randomly-seed={number}"
         )
     assert sorted(in_parts) == passed_tests(tmp_path, "--pairs", "--randomly-seed=1")
+
+
+@pytest.mark.process
+def test_a_run_with_workers_records_the_cost_of_each_test_once(tmp_path: Path) -> None:
+    (tmp_path / "test_small.py").write_text("def test_first(): ...\ndef test_second(): ...")
+    passed = passed_tests(tmp_path, "-n2", "--costs=costs.jsonl")
+    lines = (tmp_path / "costs.jsonl").read_text().splitlines()
+    assert [json.loads(line)["test"] for line in lines] == passed
 
 
 def test_the_table_takes_the_latest_cost_of_each_file_that_exists(
