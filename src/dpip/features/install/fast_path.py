@@ -340,7 +340,7 @@ class _Job:
         ):
             requirements = [*self._wanted.named, *self._add_direct(built)]
             request = self._pip_request(requirements, fetcher.sources)
-            # Start unpacking any wheel that is downloaded while resolving; most will be installed.
+            # Start unpacking any wheel that is at hand while resolving; most will be installed.
             preparation.start_early({required.requirement.name for required in requirements})
             fetcher.download_locked(request, preparation.is_prepared)
             choices = self._choose(fetcher, request)
@@ -596,7 +596,8 @@ class _Job:
         if not self._options.get(Option.WARN_SCRIPT_LOCATION, default="1"):
             return
         folder = destination.scheme.scripts
-        names = {path.name for tree in trees for path in (tree / folder).glob("*")}
+        staged_folders = filter(Path.is_dir, (tree / folder for tree in trees))
+        names = {path.name for staged in staged_folders for path in staged.iterdir()}
         scripts = sorted(names - {"__pycache__"})
         # pip does not warn about the folder of Python itself, as in a venv that is not activated.
         python_folder = str(Path(self._python.executable).parent)

@@ -32,6 +32,7 @@ compare it with the oldest and the newest pip (`tests/features/install/oracle.py
 
 from __future__ import annotations
 
+from collections import defaultdict
 from math import inf
 from typing import TYPE_CHECKING
 
@@ -106,6 +107,12 @@ class PipSearch:
         self._request = request
         self._facts = facts
         self.built: dict[CandidateFile, Dependencies] = {}
+        self.probable: list[CandidateFile] = []
+        """The files that the search has found fit so far. The caller may empty this list."""
+        self._positions = defaultdict[str, list[int]](list)
+        """Where each project stands among the user's requirements."""
+        for position, given in enumerate(request.requirements):
+            self._positions[given.requirement.name].append(position)
         self._projects: dict[str, _Project] = {}
         self._open: dict[str, _Project] = {}
         """Those with a new requirement, or a missing fact."""
@@ -147,8 +154,7 @@ class PipSearch:
 
     def _project(self, name: str) -> _Project:
         if name not in self._projects:
-            given = self._request.requirements
-            positions = [at for at, each in enumerate(given) if each.requirement.name == name]
+            given, positions = self._request.requirements, self._positions[name]
             project = _Project(name, [given[at] for at in positions], min(positions, default=inf))
             project.seen.always += (each for each in self._request.constraints if each.name == name)
             self._projects[name] = project
@@ -205,6 +211,7 @@ class PipSearch:
                     self._open[project.name] = project
                     return FactRequest()
                 self._accepted.add(file)
+                self.probable.append(file)
             self._follow(project, record)
         return FactRequest(tuple(pages), tuple(files))
 

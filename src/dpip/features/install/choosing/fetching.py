@@ -6,8 +6,8 @@
 2. `choose` runs the resolver, and fetches the index pages and metadata that it asks for.
 3. `fetch_each` gets the chosen files, with `download`, or `node_would_serve` if they are cached.
 
-Steps 1 and 2 may download whole wheels before it is known that they will be chosen. Each such
-*early wheel* is passed to `on_early_wheel`, so that an install can begin to unpack it at once.
+Steps 1 and 2 meet wheels before it is known that they will be chosen, and download some of them.
+Each such *early wheel* is passed to `on_early_wheel`, so that an install can begin to unpack it.
 
 Requests go through the node. They have pip's indexes, credentials and User-Agent, so the node
 applies the same rules and returns the same pages as it would for pip.
@@ -101,7 +101,8 @@ class CombinedProgress:
         self._line = line
         self._sizes = dict(sizes)
         self._done = dict.fromkeys(sizes, 0)
-        self._unfinished = list(sizes)
+        self._total_size, self._total_done = sum(sizes.values()), 0
+        self._unfinished = dict.fromkeys(sizes)
         self._lock = threading.Lock()
         self._show()
 
@@ -112,19 +113,22 @@ class CombinedProgress:
         """
         with self._lock:
             if name in self._unfinished:
-                self._sizes[name], self._done[name] = size, done
-                self._show()
+                self._update(name, size, done)
 
     def finish(self, name: str) -> None:
         """Note that the work on a package is done."""
         with self._lock:
-            self._unfinished.remove(name)
-            self._done[name] = self._sizes[name]
-            self._show()
+            del self._unfinished[name]
+            self._update(name, self._sizes[name], self._sizes[name])
+
+    def _update(self, name: str, size: int, done: int) -> None:
+        self._total_size += size - self._sizes[name]
+        self._total_done += done - self._done[name]
+        self._sizes[name], self._done[name] = size, done
+        self._show()
 
     def _show(self) -> None:
-        total, done = sum(self._sizes.values()), sum(self._done.values())
-        self._line.show(total, done, next(iter(self._unfinished), ""))
+        self._line.show(self._total_size, self._total_done, next(iter(self._unfinished), ""))
 
 
 class _PipTransport(Transport):
@@ -185,8 +189,11 @@ class PipFetcher:
         self._options = options
         self.chosen_folder = folder / "files-chosen"
         """The folder into which `download` puts files."""
-        self.on_early_wheel: Callable[[CandidateFile, Path], object] = lambda _file, _path: None
-        """Called, in any thread, with each verified wheel that arrives before `choose` returns."""
+        self.on_early_wheel: Callable[[CandidateFile, Path | None], object] = lambda *_: None
+        """Called, in any thread, with each wheel that may be chosen, before `choose` returns.
+
+        The path is that of the verified download, or None if the wheel has only been found fit.
+        """
         self._on_download_progress: Callable[[str, int, int, str], None] = lambda *_: None
         """`_in_parallel` sets this to `CombinedProgress.advance` of its progress line."""
         indexes = options.indexes(pip.default_index)
@@ -296,6 +303,10 @@ class PipFetcher:
         if not (isinstance(result, FactRequest) and result.projects):
             # pip may have a login that dpip lacks. After LoginNeeded, it does the job itself.
             self._resolver.indexes.require_proofs()
+        for file in search.probable:
+            if file.kind == "wheel":
+                self.on_early_wheel(file, None)
+        search.probable.clear()
         return result
 
     @contextmanager
