@@ -22,7 +22,7 @@ from dpip.features.prefetch.recordings import (
     save_recording,
 )
 from dpip.features.prefetch.running.command import pythons_named_in
-from dpip.features.prefetch.running.observed import SeenPackage
+from dpip.features.prefetch.running.observed_files import SeenPackage
 from dpip.home import prepare
 from dpip.resolver.stored import dependencies_in
 from dpip.store.databases import Databases

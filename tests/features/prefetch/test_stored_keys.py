@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from dpip.features.prefetch.fetching.kept import keep
+from dpip.features.prefetch.fetching.protection import protect_files
 from dpip.features.prefetch.planning.plan import Plan, PlannedPackage
 from dpip.features.prefetch.platforms import platform_of
 from dpip.features.prefetch.reading.needs import (
@@ -36,7 +36,7 @@ def sha256(text: str) -> str:
 
 
 def stored_key(home: Path, task: InstallTask) -> str:
-    keep(home, [task], [Plan()], is_final=True)
+    protect_files(home, [task], [Plan()], is_final=True)
     with Databases(home) as databases, databases.state.local_transaction() as connection:
         [(key,)] = connection.execute("SELECT install FROM prefetches")
     return str(key)
@@ -58,6 +58,7 @@ def stored_key(home: Path, task: InstallTask) -> str:
     ("name", "quoted"), [("uv.lock", "'{}/uv.lock'"), ("léa's.txt", '"{}/léa\'s.txt"')]
 )
 def test_the_key_of_protected_files(
+    *,
     tmp_path: Path,
     machines: Machines,
     installer: Installer,

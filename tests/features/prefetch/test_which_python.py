@@ -13,7 +13,7 @@ from packaging.tags import platform_tags
 from tests.lib import interpreters, programs
 from tests.lib.wheels import Archive, _metadata, tar_bytes, wheel, wheel_bytes
 
-from dpip.features.prefetch.reading.pythons import Pythons, minor
+from dpip.features.prefetch.reading.pythons import Pythons, minor_version
 from dpip.home import Home
 from dpip.tools import package_tool
 
@@ -151,7 +151,7 @@ def test_the_deciding_python_is_the_one_that_the_real_tool_takes(
         deciding, *_ = Pythons(machine.environ).candidates(path, package_tool([tool]))
     code = "import sys; print('%d.%d' % sys.version_info[:2])"
     taken = machine.call(tool, "run", "python", "-c", code).stdout.split()[-1]
-    assert minor(deciding.version) == taken
+    assert minor_version(deciding.version) == taken
 
 
 def test_after_poetry_env_use_its_wheels_are_stored(machine: Machine, index: FixtureIndex) -> None:

@@ -28,7 +28,7 @@ from dpip.features.prefetch.recordings import (
     TriedPackage,
     save_recording,
 )
-from dpip.features.prefetch.stored.index import OWN
+from dpip.features.prefetch.stored.index import NODE_INDEX
 
 pytestmark = pytest.mark.process
 POETRY = "[tool.poetry]\npackage-mode = false\n[tool.poetry.dependencies]\nlamp = '*'\n"
@@ -279,7 +279,7 @@ def test_a_recorded_file_passes_the_rules_again(
     index: FixtureIndex, change: str, tmp_path: Path
 ) -> None:
     newest = index.projects["lamp"][-1]
-    file = RecordedFile.named(newest.filename, newest.sha256, OWN)
+    file = RecordedFile.named(newest.filename, newest.sha256, NODE_INDEX)
     save_recording(tmp_path / "home", Path(), Recording("tox", (file,)))
     create()
     assert Path("house", newest.filename).exists()
@@ -299,7 +299,7 @@ def test_a_recording_does_not_vouch_for_another_file_of_the_same_name(
     index: FixtureIndex, tmp_path: Path
 ) -> None:
     recorded = index.projects["lamp"][-1]
-    file = RecordedFile.named(recorded.filename, recorded.sha256, OWN)
+    file = RecordedFile.named(recorded.filename, recorded.sha256, NODE_INDEX)
     save_recording(tmp_path / "home", Path(), Recording("tox", (file,)))
     index.projects["lamp"][-1] = wheel("lamp", "2.0", files={"lamp/other.py": b""})
     assert f"{recorded.filename} was recorded, but its index no longer has it" in create(code=1)
@@ -343,7 +343,7 @@ def test_the_files_of_a_trial_must_allow_the_very_python(
     trial = Trial(
         task.project.identity, task.needs.digest, "pip", has_everything=True, installed=installed
     )
-    files = (RecordedFile.named(newest.filename, newest.sha256, OWN),)
+    files = (RecordedFile.named(newest.filename, newest.sha256, NODE_INDEX),)
     recording = Recording("trial", files, platform_of(task.target), ("3.9",), trial=trial)
     save_recording(tmp_path / "home", Path(), recording)
     assert "1 project: 1 stored\n" in create("--python", "3.9")

@@ -24,7 +24,7 @@ from tests.lib.wheels import wheel
 
 from dpip.__main__ import main
 from dpip.cli.commands.status import _store_field
-from dpip.features.prefetch.fetching.kept import keep
+from dpip.features.prefetch.fetching.protection import protect_files
 from dpip.features.prefetch.planning.plan import Plan
 from dpip.home import Home
 from dpip.ipfs.disk import size_limit
@@ -140,7 +140,7 @@ def test_a_round_that_has_begun_spares_what_a_prefetch_finds_stored(
         enforce = size_limit.enforce_limit
 
         def after_prefetch(*arguments: Any, **options: Any) -> size_limit.LimitResult:
-            keep(tmp_path, tasks, plans, is_final=True)
+            protect_files(tmp_path, tasks, plans, is_final=True)
             return enforce(*arguments, **options)
 
         monkeypatch.setattr("dpip.ipfs.disk.enforce_limit", after_prefetch)
@@ -265,7 +265,7 @@ def test_metadata_and_partial_files_count_and_are_freed(
         kept = [of_stored, *cache_metadata(catalog, "colorama")]
         (tmp_path / "requirements.txt").write_text("demo\n")
         plan = Plan(for_metadata=(CandidateFile(kept[1].filename, "", "wheel"),))
-        keep(tmp_path, read([tmp_path / "requirements.txt"]), [plan], is_final=True)
+        protect_files(tmp_path, read([tmp_path / "requirements.txt"]), [plan], is_final=True)
         maintenance = StoreMaintenance(Settings(home=tmp_path), catalog)
         assert maintenance.use()["size"] // MB == 13
 

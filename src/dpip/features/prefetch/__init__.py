@@ -1,7 +1,7 @@
 """`dpip prefetch`: store what projects need, for installs without a network.
 
-There is one way from a project to its files. `dpip prefetch`, its `--check`, snapshots and
-wheelhouses all take it. Each step returns an immutable value, and imports only the steps before it:
+One pipeline leads from a project to its files, for `dpip prefetch`, its `--check`, snapshots and
+wheelhouses. Each step returns an immutable value, and imports only the steps before it:
 
     1. reading/      files and settings  →  an `InstallTask` for each project, Python and platform
     2. planning/     a task              →  a `Plan`: the files that its own tool would choose

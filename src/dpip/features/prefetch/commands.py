@@ -29,7 +29,7 @@ from dpip.client.node.servers import note_only_here
 from dpip.client.proxy.own_commands import HomeNode
 from dpip.features.prefetch import report
 from dpip.features.prefetch.concerns import missing
-from dpip.features.prefetch.fetching.check import check, checked
+from dpip.features.prefetch.fetching.check import check, check_files
 from dpip.features.prefetch.fetching.fetch import (
     FetchedPlans,
     fetch,
@@ -67,6 +67,7 @@ if TYPE_CHECKING:
     from dpip.features.prefetch.planning.plan import Plan
     from dpip.features.prefetch.reading.needs import InstallTask
     from dpip.features.prefetch.reading.unread import UnreadFile
+    from dpip.features.prefetch.stored.packages import StoredPackages
     from dpip.settings import Settings
 
 
@@ -110,13 +111,12 @@ def run(args: argparse.Namespace) -> int:
     """Fetch what is missing; returns 1 unless all projects are stored."""
     if args.build and args.platform:
         raise UsageError("--build installs on this machine, so it takes no --platform")
-    loaded = settings.load()
+    config = settings.load()
     if "--" in args.argv:
-        return _record(args, loaded)
+        return _record_command(args, config)
     if args.forget:
-        return _forget(
-            PrefetchRequest(args.places, requirements=args.requirements), loaded, as_json=args.json
-        )
+        request = PrefetchRequest(args.places, requirements=args.requirements)
+        return _forget(request, config, as_json=args.json)
     request = PrefetchRequest(
         args.places,
         args.python,
@@ -126,7 +126,7 @@ def run(args: argparse.Namespace) -> int:
         requirements=args.requirements,
         selection=selection_of(args),
     )
-    read = read_projects(request, load_recordings(loaded.home), offline=loaded.offline)
+    read = read_projects(request, load_recordings(config.home), offline=config.offline)
     if not read.tasks:
         unread.mention(read.unread, args.places)
         raise UsageError(
@@ -136,45 +136,47 @@ def run(args: argparse.Namespace) -> int:
     tasks = with_tasks_of_uv_pip(read.tasks)
     if args.check:
         fetched = FetchedPlans()
-        answers, notes = _with_team(_check(tasks, loaded, args), loaded, args)
+        local_results = _check(tasks, config, args)
+        results, notes = _with_team_snapshots(local_results, config, args)
     else:
-        deciding = [task for task in tasks if not task.machines.is_guess]
-        fetched, answers = _prefetch(tasks, deciding if args.build else (), loaded, args)
+        to_try = [task for task in tasks if args.build and not task.machines.is_guess]
+        fetched, results = _prefetch(tasks, to_try, config, args)
         notes = []
     # The settings of tox in an example are of no more interest than the example.
-    below = {task.project.folder for task in tasks if task.is_incidental}
-    own_files = [file for file in read.unread if file.path.parent not in below]
+    incidental_folders = {task.project.folder for task in tasks if task.is_incidental}
+    own_files = [file for file in read.unread if file.path.parent not in incidental_folders]
     left_out = unread.mention(own_files, args.places, is_brief=not args.verbose)
-    _print_results(fetched, answers, notes, read.unread, args, left_out=left_out)
+    _print_results(fetched, results, notes, read.unread, args, left_out=left_out)
 
-    if to_try := _offer_trial(answers, args):
-        fetched, answers = _prefetch(tasks, to_try, loaded, args)
-        _print_results(fetched, answers, [], read.unread, args, left_out=left_out)
-    return int(report.worst(_own(answers)) is not Status.STORED)
+    if to_try := _offer_trial(results, args):
+        fetched, results = _prefetch(tasks, to_try, config, args)
+        _print_results(fetched, results, [], read.unread, args, left_out=left_out)
+    status = report.worst(_deciding_exit_code(results))
+    return 0 if status is Status.STORED else 1
 
 
-def _own(answers: Sequence[TaskResult]) -> list[TaskResult]:
+def _deciding_exit_code(results: Sequence[TaskResult]) -> list[TaskResult]:
     """Return the results that decide the exit code."""
-    return [answer for answer in report.deciding(answers) if not answer.task.is_incidental]
+    return [result for result in report.deciding(results) if not result.task.is_incidental]
 
 
-def _in_doubt(answers: Sequence[TaskResult]) -> list[InstallTask]:
+def _tasks_worth_a_trial(results: Sequence[TaskResult]) -> list[InstallTask]:
     """Return the user's tasks that are not stored, but may be after a trial install.
 
     If another Python of this machine has the wheels, a trial would compile them needlessly.
     """
     tasks = []
-    for answer in _own(answers):
-        if answer.verdict.status is not Status.STORED and report.could_be_tried(answer):
-            better = report.better_python([answer])
+    for result in _deciding_exit_code(results):
+        if result.verdict.status is not Status.STORED and report.could_be_tried(result):
+            better = report.better_python([result])
             if not (better and better.is_installed):
-                tasks.append(answer.task)
+                tasks.append(result.task)
     return tasks
 
 
-def _offer_trial(answers: Sequence[TaskResult], args: argparse.Namespace) -> list[InstallTask]:
+def _offer_trial(results: Sequence[TaskResult], args: argparse.Namespace) -> list[InstallTask]:
     """Return the tasks of which a person at a terminal wants a trial install."""
-    tasks = _in_doubt(answers)
+    tasks = _tasks_worth_a_trial(results)
     if not tasks or args.check or args.json or args.build:
         return []
     sys.stdout.flush()
@@ -185,51 +187,51 @@ def _offer_trial(answers: Sequence[TaskResult], args: argparse.Namespace) -> lis
 
 def _print_results(
     fetched: FetchedPlans,
-    answers: Sequence[TaskResult],
+    results: Sequence[TaskResult],
     notes: Sequence[str],
     unread_files: Sequence[UnreadFile],
     args: argparse.Namespace,
     *,
     left_out: str | None,
 ) -> None:
-    own = _own(answers)
-    status = report.worst(own)
+    deciding = _deciding_exit_code(results)
+    status = report.worst(deciding)
     if fetched.mirror_hint and status is Status.MISSING:
         sys.stderr.write(f"hint: {printable(fetched.mirror_hint)}\n")
-    lines = [*report.lines_for_files(own)]
-    lines += report.lines_for_guesses(
-        [answer for answer in answers if not answer.task.is_incidental]
-    )
-    lines += [*notes, *report.incidental_failures(answers)]
+    not_incidental = [result for result in results if not result.task.is_incidental]
+    lines = [*report.lines_for_files(deciding), *report.lines_for_guesses(not_incidental)]
+    lines += [*notes, *report.incidental_failures(results)]
     if fetched.downloaded:
-        lines.append(_about_downloads(fetched))
-    last_line = report.success_line(own) if status is Status.STORED else report.counts(own)
+        lines.append(_download_summary(fetched))
+    last_line = (
+        report.success_line(deciding) if status is Status.STORED else report.counts(deciding)
+    )
     if left_out:
         last_line += f"; {left_out}"
     if args.check and status is Status.MISSING:
         last_line += ". To fetch what is missing, run this without --check"
-    elif not args.build and _in_doubt(answers):
+    elif not args.build and _tasks_worth_a_trial(results):
         last_line += ". --build tries the install offline, and runs the project's code"
-    result = {
+    summary = {
         "files": [file.filename for file in fetched.downloaded],
         "bytes": sum(file.size or 0 for file in fetched.downloaded),
-        "projects": list(report.projects_as_json(answers)),
+        "projects": list(report.projects_as_json(results)),
         "unread": [file.as_json() for file in unread_files],
         "git_refs": fetched.git_refs(),
     }
-    print_result(result, *lines, last_line, as_json=args.json, is_prose=True)
+    print_result(summary, *lines, last_line, as_json=args.json, is_prose=True)
 
 
 def _check(
-    tasks: Sequence[InstallTask], loaded: Settings, args: argparse.Namespace
+    tasks: Sequence[InstallTask], config: Settings, args: argparse.Namespace
 ) -> list[TaskResult]:
     """Return the result of each task, from what is stored now."""
-    with args.command_table.open_snapshots(loaded) as snapshots:
-        plans = check(tasks, loaded, snapshots)
-    return list(map(_result, tasks, plans))
+    with args.command_table.open_snapshots(config) as snapshots:
+        plans = check(tasks, config, snapshots)
+    return list(map(_task_result, tasks, plans))
 
 
-def _result(task: InstallTask, plan: Plan) -> TaskResult:
+def _task_result(task: InstallTask, plan: Plan) -> TaskResult:
     verdict = verdict_on(plan, InstallFrom.THIS_HOME, is_for_pip=task.is_for_pip)
     return TaskResult(task, plan, verdict)
 
@@ -237,35 +239,37 @@ def _result(task: InstallTask, plan: Plan) -> TaskResult:
 def _prefetch(
     tasks: Sequence[InstallTask],
     to_try: Sequence[InstallTask],
-    loaded: Settings,
+    config: Settings,
     args: argparse.Namespace,
 ) -> tuple[FetchedPlans, list[TaskResult]]:
-    """Fetch what tasks need, after a trial install of some. The results are those of --check."""
-    _warn_if_only_here(loaded)
-    if NodeLink(loaded).ask(lambda node: queries.is_offline(node.url)):
-        command = "dpip config unset offline" if loaded.offline else "dpip node stop"
+    """Try to install `to_try`, then fetch what all tasks need. The results are as of --check."""
+    _warn_if_only_here(config)
+    if NodeLink(config).ask(lambda node: queries.is_offline(node.url)):
+        command = "dpip config unset offline" if config.offline else "dpip node stop"
         raise UsageError(
             "the node works offline, so it downloads nothing",
             hint=f"run `{command}`, or use --check",
         )
-    with FileClaim(Home(loaded.home).claims) as claim:
-        return _fetch_and_check(tasks, to_try, loaded, claim, args)
+    with FileClaim(Home(config.home).claims) as claim:
+        return _fetch_and_check(tasks, to_try, config, claim, args)
 
 
 def _fetch_and_check(
     tasks: Sequence[InstallTask],
     to_try: Sequence[InstallTask],
-    loaded: Settings,
+    config: Settings,
     claim: FileClaim,
     args: argparse.Namespace,
 ) -> tuple[FetchedPlans, list[TaskResult]]:
-    for_trials = FetchedPlans()
+    fetched_for_trials = FetchedPlans()
     tried = {task.project for task in to_try}
     if to_try:
-        for_trials = _build(to_try, loaded, claim, args.command_table, quiet=args.quiet)
-        recordings = load_recordings(loaded.home)
+        fetched_for_trials = _run_trials(
+            to_try, config, claim, args.command_table, quiet=args.quiet
+        )
+        recordings = load_recordings(config.home)
         tasks = [with_trials(task, recordings) for task in tasks]
-    fetched = fetch(tasks, loaded, claim, quiet=args.quiet, for_this_home=True)
+    fetched = fetch(tasks, config, claim, quiet=args.quiet, for_this_home=True)
     print_commits(fetched.commits)
     if not args.quiet:
         print_not_offered(fetched.plans)
@@ -273,26 +277,26 @@ def _fetch_and_check(
         limits = printable(short_list(list(dict.fromkeys(fetched.limits_of_locking))))
         sys.stderr.write(f"note: offline, changing a lock file may fail: {limits}\n")
     seeds = fetch_seeds(
-        (task.machines for task in tasks), loaded, claim, quiet=args.quiet, for_this_home=True
+        (task.machines for task in tasks), config, claim, quiet=args.quiet, for_this_home=True
     )
 
-    answers = []
-    for answer, plan in zip(_check(tasks, loaded, args), fetched.plans, strict=True):
-        task, verdict = answer.task, answer.verdict
-        # Why a file could not be fetched says more than its absence. And after such a failure, the
-        # project may only seem to be stored, with an older page or release that nothing protects.
-        if reasons := verdict_on(plan, InstallFrom.THIS_HOME).problems:
-            verdict = Verdict(reasons, verdict.doubts)
+    results = []
+    for result, plan in zip(_check(tasks, config, args), fetched.plans, strict=True):
+        task, verdict = result.task, result.verdict
+        # The reason why a download has failed tells more than "is not stored". And after such a
+        # failure, an older page or release may make the project seem stored, though unprotected.
+        if fetch_problems := verdict_on(plan, InstallFrom.THIS_HOME).problems:
+            verdict = Verdict(fetch_problems, verdict.doubts)
         if task.project in tried and not task.machines.is_guess:
-            verdict = _after_trial(verdict, task)
-        answers.append(answer._replace(verdict=verdict))
-    downloaded = (*for_trials.downloaded, *fetched.downloaded, *seeds.downloaded)
-    return replace(fetched, downloaded=downloaded), answers
+            verdict = _with_trial_failure(verdict, task)
+        results.append(result._replace(verdict=verdict))
+    downloaded = (*fetched_for_trials.downloaded, *fetched.downloaded, *seeds.downloaded)
+    return replace(fetched, downloaded=downloaded), results
 
 
-def _build(
+def _run_trials(
     tasks: Sequence[InstallTask],
-    loaded: Settings,
+    config: Settings,
     claim: FileClaim,
     features: ToolAdditions,
     *,
@@ -303,10 +307,10 @@ def _build(
     tasks = [task for task in tasks if task.needs.installer is not Installer.UV_PIP_TOO]
     # An earlier trial would hide which builds are in question.
     tasks = [replace(task, recordings=()) for task in tasks if not task.project.is_additions]
-    fetched = fetch(tasks, loaded, claim, quiet=quiet, for_this_home=True)
+    fetched = fetch(tasks, config, claim, quiet=quiet, for_this_home=True)
     # The tools run in other folders.
-    os.environ["DPIP_HOME"] = str(loaded.home.absolute())
-    node, pythons = HomeNode(loaded, ensure_current(loaded)), Pythons(os.environ)
+    os.environ["DPIP_HOME"] = str(config.home.absolute())
+    node, pythons = HomeNode(config, ensure_current(config)), Pythons(os.environ)
     for task, plan in zip(tasks, fetched.plans, strict=True):
         if plan.needs_login:
             continue
@@ -320,14 +324,14 @@ def _build(
         ):
             recording = trial.run()
         folder = working_directory(task.project.path)
-        # At once, because the next step needs the network again.
-        save_recording(loaded.home, folder, recording)
-        save_recording(loaded.home, folder, trial.with_unchosen(recording, quiet=quiet))
+        # Saved at once, because the next step needs the network again, and may fail.
+        save_recording(config.home, folder, recording)
+        save_recording(config.home, folder, trial.with_rejected_releases(recording, quiet=quiet))
     return fetched
 
 
-def _after_trial(verdict: Verdict, task: InstallTask) -> Verdict:
-    """Make a problem of a trial that has just failed offline. Later, that is only a doubt."""
+def _with_trial_failure(verdict: Verdict, task: InstallTask) -> Verdict:
+    """Add a problem if a trial has just failed offline. Later runs show it only as a doubt."""
     for recording in task.recordings:
         trial = recording.trial
         if trial and trial.command and trial.failure:
@@ -335,12 +339,12 @@ def _after_trial(verdict: Verdict, task: InstallTask) -> Verdict:
     return verdict
 
 
-def _about_downloads(fetched: FetchedPlans) -> str:
+def _download_summary(fetched: FetchedPlans) -> str:
     size = sum(file.size or 0 for file in fetched.downloaded)
     return f"Downloaded {counted(len(fetched.downloaded), 'file')} ({format_size(size)})"
 
 
-def _record(args: argparse.Namespace, loaded: Settings) -> int:
+def _record_command(args: argparse.Namespace, config: Settings) -> int:
     """Run the command after `--`."""
     if not args.users_command or args.users_command[0].startswith("-"):
         raise UsageError("no command given", hint="use it as in `dpip prefetch -- tox`")
@@ -350,18 +354,19 @@ def _record(args: argparse.Namespace, loaded: Settings) -> int:
             "a command runs in this folder and on this machine, so only --json and --quiet apply",
             hint="run `dpip prefetch` with the other arguments afterwards",
         )
-    _warn_if_only_here(loaded)
+    _warn_if_only_here(config)
     os.environ["PATH"] = users_path(os.environ.get("PATH", os.defpath))
     return record(
-        args.users_command, loaded, args.command_table, quiet=args.quiet, as_json=args.json
+        args.users_command, config, args.command_table, quiet=args.quiet, as_json=args.json
     )
 
 
-def _forget(request: PrefetchRequest, loaded: Settings, *, as_json: bool) -> int:
+def _forget(request: PrefetchRequest, config: Settings, *, as_json: bool) -> int:
+    """Drop the recordings of the projects in a request: `--forget`."""
     lines, filenames = [], set[str]()
-    for folder, recordings in recordings_of(request, load_recordings(loaded.home)):
-        forget_recordings(loaded.home, folder, recordings)
-        files = [file for each in recordings for file in each.files]
+    for folder, recordings in recordings_of(request, load_recordings(config.home)):
+        forget_recordings(config.home, folder, recordings)
+        files = [file for recording in recordings for file in recording.files]
         filenames.update(file.filename for file in files)
         names = ", ".join(sorted({file.name for file in files})) or "no packages"
         lines.append(printable(f"Dropped what was recorded in {folder}: {names}"))
@@ -371,56 +376,66 @@ def _forget(request: PrefetchRequest, loaded: Settings, *, as_json: bool) -> int
     return 0
 
 
-def _warn_if_only_here(loaded: Settings) -> None:
-    if (home := Home(loaded.home)).is_secondary:
+def _warn_if_only_here(config: Settings) -> None:
+    """Warn if the other servers of a team will not get, or not protect, what is fetched."""
+    if (home := Home(config.home)).is_secondary:
         sys.stderr.write(
             f"warning: {home.primary()} is the primary, so what is fetched here is temporary, and"
             " for this machine only; for all machines, run this there\n"
         )
-    note_only_here(loaded.home, "the protection of prefetched files, unlike a pin,")
+    note_only_here(config.home, "the protection of prefetched files, unlike a pin,")
 
 
-def _with_team(
-    local: list[TaskResult], loaded: Settings, args: argparse.Namespace
+def _with_team_snapshots(
+    local_results: list[TaskResult], config: Settings, args: argparse.Namespace
 ) -> tuple[list[TaskResult], list[str]]:
-    """Return the answers of --check with the snapshots of a closed team, and lines that say so.
+    """Return the results of --check if a closed team's snapshots count, and notes about that.
 
     Behind an air gap, a member installs from the team server, so it need not store the files.
     """
-    if not (any(each.verdict.problems for each in local) and team_snapshots(loaded)):
-        return local, []
-    tasks = [each.task for each in local]
+    has_problems = any(result.verdict.problems for result in local_results)
+    if not (has_problems and team_snapshots(config)):
+        return local_results, []
+    tasks = [result.task for result in local_results]
     not_asked = "Only what is on this machine was counted, and not the snapshots of the team: {}"
     try:
-        link = NodeLink(loaded)
+        link = NodeLink(config)
         if link.ask(lambda node: queries.is_offline(node.url)):
-            return local, [not_asked.format("the node works offline")]
+            return local_results, [not_asked.format("the node works offline")]
         team = link.admin.get(TEAM_STATUS)
         if team and team["problem"]:
-            return local, [not_asked.format(printable(team["problem"]["message"]))]
-        plans = [plan_without_wheels(task, loaded, quiet=args.quiet) for task in tasks]
+            return local_results, [not_asked.format(printable(team["problem"]["message"]))]
+        plans = [plan_without_wheels(task, config, quiet=args.quiet) for task in tasks]
     except DpipError as error:
-        return local, [not_asked.format(printable(error.message))]
-    answers = []
+        return local_results, [not_asked.format(printable(error.message))]
+    results = []
     # The node has now stored those pages of the snapshots that the plans need.
     with (
-        args.command_table.open_snapshots(loaded) as snapshots,
-        offline_packages(tasks, loaded, snapshots) as stored,
+        args.command_table.open_snapshots(config) as snapshots,
+        offline_packages(tasks, config, snapshots) as stored,
     ):
-        for own, plan in zip(local, plans, strict=True):
-            if not own.verdict.problems:
-                answers.append(own)
+        for local_result, plan in zip(local_results, plans, strict=True):
+            if not local_result.verdict.problems:
+                results.append(local_result)
                 continue
-            absent = stored.missing(plan.files)
-            remote = [x for x in absent if stored.for_file(x).is_offered_by_snapshot(x)]
-            names = tuple(file.filename for file in remote)
-            with_team = replace(checked(plan, stored, remote), on_team_node=names, proved_by="")
-            answers.append(_result(own.task, with_team))
-    only_there = {name for answer in answers for name in answer.plan.on_team_node}
-    if not only_there:
-        return answers, []
+            results.append(_task_result(local_result.task, _checked_with_team(plan, stored)))
+    only_on_team_node = {name for result in results for name in result.plan.on_team_node}
+    if not only_on_team_node:
+        return results, []
     note = (
-        f"This needs the team server for {counted(len(only_there), 'file')}; to install away from"
-        " it, run `dpip prefetch` first"
+        f"This needs the team server for {counted(len(only_on_team_node), 'file')}; to install away"
+        " from it, run `dpip prefetch` first"
     )
-    return answers, [note]
+    return results, [note]
+
+
+def _checked_with_team(plan: Plan, stored: StoredPackages) -> Plan:
+    """Return a checked plan in which the files that the team's snapshots offer count as stored."""
+    on_team_node = [
+        file
+        for file in stored.missing(plan.files)
+        if stored.for_file(file).is_offered_by_snapshot(file)
+    ]
+    filenames = tuple(file.filename for file in on_team_node)
+    plan = check_files(plan, stored, on_team_node)
+    return replace(plan, on_team_node=filenames, proved_by=None)

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 class ConcernKind(enum.Enum):
-    """What a concern is about. That decides how grave it is, and what ends it."""
+    """What a concern is about. The kind decides how grave a concern is, and what ends it."""
 
     MISSING = enum.auto()
     """A file is known to be needed, and cannot be had."""
@@ -63,21 +63,21 @@ class Concern:
 
     kind: ConcernKind
     reason: str
-    remedy: str = ""
-    package: str = ""
-    """Of an unbuilt package: its name."""
-    source: str = ""
-    """Of an unbuilt package: the SHA-256 of its archive, its commit, or its place."""
+    remedy: str | None = None
+    package: str | None = None
+    """The name of the unbuilt package."""
+    source: str | None = None
+    """What identifies the unbuilt package: the SHA-256 of its archive, its commit, or its path."""
     build: BuildNeeds | None = None
-    """Of an unbuilt package: what its build requires, if the reason is the `doubt` of that."""
-    newer_release: str = ""
-    """Of an outdated trial: the name and version that the tool may take now."""
+    """The build requirements of the unbuilt package, if these are what dpip has doubts about."""
+    newer_release: str | None = None
+    """The release that has made a trial outdated, in the form of `Trial.newer_releases`."""
     needs_build: bool = False
-    """Of a problem: whether `dpip prefetch --build` can end it, on the target's platform."""
+    """Whether `dpip prefetch --build` can solve the problem, on the target's platform."""
 
     @property
     def is_problem(self) -> bool:
-        """Whether something is known to be lacking. Otherwise it is a doubt."""
+        """Whether something is known to be lacking. Any other concern is called a doubt."""
         return self.kind in {
             ConcernKind.MISSING,
             ConcernKind.UNSOLVED,
@@ -91,7 +91,7 @@ class Concern:
         return self.reason
 
 
-def missing(reason: str, remedy: str = "") -> Concern:
+def missing(reason: str, remedy: str | None = None) -> Concern:
     """Return the concern for a file that cannot be had."""
     return Concern(ConcernKind.MISSING, reason, remedy)
 
@@ -106,13 +106,13 @@ def unbuilt(reason: str, package: str, source: str, build: BuildNeeds | None = N
     return Concern(ConcernKind.UNBUILT, reason, package=package, source=source, build=build)
 
 
-def uncertain(reason: str, remedy: str = "") -> Concern:
+def uncertain(reason: str, remedy: str | None = None) -> Concern:
     """Return the concern for a choice that dpip cannot foresee."""
     return Concern(ConcernKind.UNCERTAIN, reason, remedy)
 
 
 def in_one_line(error: DpipError) -> str:
-    """Return an error in one line. Only its hint says how to give a login that is needed."""
+    """Return an error's message in one line. For a missing login, its hint is included."""
     text = f"{error.message}; {error.hint}" if isinstance(error, LoginNeeded) else error.message
     if "chain" in error.context:
         text = ", ".join(text.splitlines())

@@ -36,7 +36,7 @@ def add_selection(parser: argparse.ArgumentParser) -> None:
 
 
 def selection_of(args: argparse.Namespace) -> PartSelection | None:
-    """Return what the user has chosen; None for everything."""
+    """Return the groups, extras and members that the user has chosen; None for everything."""
     lists = (args.group, args.no_group, args.extra, args.package)
     groups, no_groups, extras, packages = (tuple(sorted(set(names))) for names in lists)
     selection = PartSelection(args.no_dev, groups, no_groups, extras, packages)

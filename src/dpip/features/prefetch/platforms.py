@@ -1,4 +1,4 @@
-"""A platform is every version of one system on one architecture. Pure.
+"""The platforms that wheels are for: all versions of one system on one architecture. Pure.
 
 A release may have wheels for glibc 2.17, 2.28 and 2.34, or for macOS 11 and 14, and each machine
 takes the best one that it can run. The choice changes only at a version that some wheel names. So
@@ -16,7 +16,7 @@ from dpip.simple.filenames import release_of
 from dpip.simple.names import wheel_name
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
     from dpip.resolver.markers.environment import Target
     from dpip.resolver.search.facts import CandidateFile
@@ -28,6 +28,7 @@ SystemVersion = tuple[int, ...]
 class _System(NamedTuple):
     name: str
     versioned_part: str
+    """What the version in a wheel's tag is a version of, such as "glibc"."""
     oldest: SystemVersion
     """The oldest version that is considered even if no wheel names it."""
     newest: SystemVersion
@@ -51,11 +52,11 @@ def system_of(target: Target) -> PlatformTag:
 
 def with_version(target: Target, version: SystemVersion | None = None) -> Target:
     """Return a target on another version of its system; by default, on the newest."""
-    own = system_of(target)
-    if own.system not in _SYSTEMS:
+    platform = system_of(target)
+    if platform.system not in _SYSTEMS:
         return target
-    major, minor = version or _SYSTEMS[own.system].newest
-    return with_platform_tag(target, f"{own.system}_{major}_{minor}_{own.machine}")
+    major, minor = version or _SYSTEMS[platform.system].newest
+    return with_platform_tag(target, f"{platform.system}_{major}_{minor}_{platform.machine}")
 
 
 def needed_version(filename: str, target: Target) -> SystemVersion:
@@ -68,7 +69,7 @@ def needed_version(filename: str, target: Target) -> SystemVersion:
 def just_too_old(files: Iterable[CandidateFile], target: Target) -> Target | None:
     """Return the newest version of a system that cannot run all files; None if all versions can."""
     needed = max((needed_version(file.filename, target) for file in files), default=())
-    if needed <= _oldest(system_of(target)):
+    if needed <= _oldest_version(system_of(target)):
         return None
     major, minor = needed
     # Since macOS 11, only the first number counts. Its predecessor was 10.16.
@@ -82,27 +83,44 @@ def wheels_for_all_versions(files: Sequence[CandidateFile], target: Target) -> s
     """
     system = system_of(target)
     wheels = [file for file in files if file.kind == "wheel"]
-    versions = {needed_version(file.filename, target) for file in wheels} | {_oldest(system)}
     chosen = set(wheels[:1])
+    if len(wheels) <= 1:
+        return chosen
     # Newer pips prefer a tag such as linux_aarch64 to all manylinux tags. Older ones and uv do not.
     plain = [file for file in wheels if file.filename.endswith(f"-linux_{system.machine}.whl")]
     chosen.update(plain[:1])
-    for version in filter(None, versions) if len(wheels) > 1 else ():
-        if system.machine != "arm64" or version >= _FIRST_MACOS_ON_ARM:
-            older = with_version(target, version)
-            ranks = {x: rank for x in wheels if (rank := older.rank(x.filename)) is not None}
-            chosen.update(sorted(ranks, key=ranks.__getitem__)[:1])
+    versions = {needed_version(file.filename, target) for file in wheels} | {
+        _oldest_version(system)
+    }
+    for version in filter(None, versions):
+        if system.machine == "arm64" and version < _FIRST_MACOS_ON_ARM:
+            continue
+        if best := _best_wheel(wheels, with_version(target, version)):
+            chosen.add(best)
     return chosen
 
 
-def _oldest(tag: PlatformTag) -> SystemVersion:
+def _best_wheel(wheels: Sequence[CandidateFile], target: Target) -> CandidateFile | None:
+    """Return the wheel that a target prefers; None if it can install none of them."""
+    ranks = {}
+    for wheel in wheels:
+        if (rank := target.rank(wheel.filename)) is not None:
+            ranks[wheel] = rank
+    return min(ranks, key=ranks.__getitem__, default=None)
+
+
+def _oldest_version(tag: PlatformTag) -> SystemVersion:
+    """Return the oldest version of a system for which files are chosen."""
     if tag.system not in _SYSTEMS:
         return ()
     return _FIRST_MACOS_ON_ARM if tag.machine == "arm64" else _SYSTEMS[tag.system].oldest
 
 
 def platform_name(tag: PlatformTag) -> str:
-    """Return a platform without a version, such as "Linux x86_64 (glibc)"."""
+    """Return the name of a platform without a version, such as "Linux x86_64 (glibc)".
+
+    Recordings store this name and are found by it, so its form must not change.
+    """
     if (system := _SYSTEMS.get(tag.system)) is None:
         return str(tag)
     library = f" ({system.versioned_part})" if system.name == "Linux" else ""
@@ -120,16 +138,43 @@ def pythons_of(filenames: Iterable[str]) -> list[str]:
     return sorted({f"3.{match[1]}" for match in matches if match})
 
 
+class _Release(NamedTuple):
+    """The project and the version in the name of a file."""
+
+    project: str
+    version: str | None
+
+    @classmethod
+    def of_file(cls, filename: str) -> _Release:
+        """Return the release of a file. A name that shows none counts as a project of its own."""
+        if release := release_of(filename):
+            project, version = release
+            return cls(project, str(version))
+        return cls(filename, None)
+
+    def __str__(self) -> str:
+        return f"{self.project} {self.version}" if self.version else self.project
+
+
+class _PlatformWheel(NamedTuple):
+    """A wheel, with what one of its platform tags demands of a machine."""
+
+    filename: str
+    release: _Release
+    system_version: SystemVersion
+    pythons: set[str]
+    has_stable_abi: bool
+
+
 def coverage(filenames: Iterable[str]) -> list[str]:
     """Return a line for each platform that some files are for, with its versions and Pythons.
 
     A snapshot records only its files (docs/design.md#snapshots), so this is read from their names.
     """
-    portable = set()
+    portable: set[_Release] = set()
     by_platform: dict[PlatformTag, list[_PlatformWheel]] = {}
     for filename in filenames:
-        wheel = wheel_name(filename)
-        release = " ".join(map(str, release_of(filename) or [filename]))
+        wheel, release = wheel_name(filename), _Release.of_file(filename)
         if wheel is None or "any" in wheel.platforms:
             portable.add(release)
             continue
@@ -137,68 +182,91 @@ def coverage(filenames: Iterable[str]) -> list[str]:
         for tag in map(PlatformTag.parse, wheel.platforms):
             entry = _PlatformWheel(filename, release, tag.version, pythons, "abi3" in wheel.abis)
             by_platform.setdefault(tag._replace(version=()), []).append(entry)
-    usable = {
-        platform: [x for tag, some in by_platform.items() if platform.supports(tag) for x in some]
-        for platform in sorted(by_platform)
-        # A universal2 wheel counts for arm64. It does not show that x86_64 is covered too.
-        if not any(other != platform and other.supports(platform) for other in by_platform)
-    }
+
+    usable = _usable_wheels(by_platform)
     return [
-        _covered(platform, wheels, portable)
+        _coverage_line(platform, wheels, portable)
         for platform, wheels in usable.items()
         if not any(_is_incidental(wheels, others, portable) for others in usable.values())
     ]
 
 
+def _usable_wheels(
+    by_platform: Mapping[PlatformTag, list[_PlatformWheel]],
+) -> dict[PlatformTag, list[_PlatformWheel]]:
+    """Return all wheels that each platform can install, given the wheels that name each."""
+    usable: dict[PlatformTag, list[_PlatformWheel]] = {}
+    for platform in sorted(by_platform):
+        # A universal2 wheel counts for arm64. It does not show that x86_64 is covered too.
+        if any(other != platform and other.supports(platform) for other in by_platform):
+            continue
+        usable[platform] = []
+        for tag, wheels in by_platform.items():
+            if platform.supports(tag):
+                usable[platform] += wheels
+    return usable
+
+
 def _is_incidental(
-    wheels: list[_PlatformWheel], others: list[_PlatformWheel], portable: set[str]
+    wheels: list[_PlatformWheel], others: list[_PlatformWheel], portable: set[_Release]
 ) -> bool:
     """Return whether a platform has only wheels of another one, and lacks some of its releases.
 
     For example, maturin has one wheel for both glibc and musl. That does not give Alpine a numpy.
     """
-    are_shared = {each.filename for each in wheels} <= {each.filename for each in others}
-    available = portable.union(each.release for each in wheels)
-    return are_shared and any(each.release not in available for each in others)
+    are_shared = {wheel.filename for wheel in wheels} <= {wheel.filename for wheel in others}
+    available = portable.union(wheel.release for wheel in wheels)
+    return are_shared and any(wheel.release not in available for wheel in others)
 
 
-class _PlatformWheel(NamedTuple):
-    filename: str
-    release: str
-    """Such as "lamp 1.0"."""
-    needs: SystemVersion
-    pythons: set[str]
-    has_stable_abi: bool
-
-
-def _covered(platform: PlatformTag, wheels: list[_PlatformWheel], portable: set[str]) -> str:
+def _coverage_line(
+    platform: PlatformTag, wheels: list[_PlatformWheel], portable: set[_Release]
+) -> str:
     """Return the line for one platform. The `portable` releases also have a file for any system."""
     line = platform_name(platform)
-    exact = {python for each in wheels if not each.has_stable_abi for python in each.pythons}
-    named = exact or {python for each in wheels for python in each.pythons}
-    if pythons := sorted(named, key=lambda python: (len(python), python)):
-        line += f", Python {', '.join(pythons)}" if exact else f", Python {pythons[-1]} or later"
+    if pythons := _describe_pythons(wheels):
+        line += f", {pythons}"
     if platform.system not in _SYSTEMS:
         return line
     part = _SYSTEMS[platform.system].versioned_part
-    versions = sorted({each.needs for each in wheels if each.needs})
+    versions = sorted({wheel.system_version for wheel in wheels if wheel.system_version})
     line += f": wheels for {part} {', '.join(map(_dotted, versions))}"
-    # By project, because an older release may be included for the older systems.
-    anywhere = {release.partition(" ")[0] for release in portable}
-    best: dict[str, _PlatformWheel] = {}
-    for wheel in sorted(wheels, key=lambda each: (each.needs, each.release)):
-        if wheel.needs and (project := wheel.release.partition(" ")[0]) not in anywhere:
-            best.setdefault(project, wheel)
-    if not (oldest := {wheel.release: wheel.needs for wheel in best.values()}):
-        return line
-    release = max(sorted(oldest), key=oldest.__getitem__)
-    if oldest[release] <= _oldest(platform):
+    limiting = _most_demanding_wheel(wheels, portable)
+    if limiting is None or limiting.system_version <= _oldest_version(platform):
         # dpip has not looked for the files of older systems, so it cannot say what they lack.
         return line
     return (
-        f"{line}. It needs {part} {_dotted(oldest[release])} or later: {release} has no wheel for"
-        " an older system, and no source archive of it is included"
+        f"{line}. It needs {part} {_dotted(limiting.system_version)} or later: {limiting.release}"
+        " has no wheel for an older system, and no source archive of it is included"
     )
+
+
+def _describe_pythons(wheels: list[_PlatformWheel]) -> str | None:
+    """Return "Python 3.12, 3.13" or "Python 3.9 or later"; None if the wheels name no version."""
+
+    def numerically(python: str) -> tuple[int, str]:
+        return len(python), python
+
+    exact = {python for wheel in wheels if not wheel.has_stable_abi for python in wheel.pythons}
+    if exact:
+        return f"Python {', '.join(sorted(exact, key=numerically))}"
+    if lower_bounds := {python for wheel in wheels for python in wheel.pythons}:
+        return f"Python {max(lower_bounds, key=numerically)} or later"
+    return None
+
+
+def _most_demanding_wheel(
+    wheels: list[_PlatformWheel], portable: set[_Release]
+) -> _PlatformWheel | None:
+    """Return the wheel that decides the oldest version of a system on which all projects run."""
+    # By project, because an older release may be included for the older systems.
+    portable_projects = {release.project for release in portable}
+    least_demanding: dict[str, _PlatformWheel] = {}
+    for wheel in sorted(wheels, key=lambda wheel: (wheel.system_version, str(wheel.release))):
+        if wheel.system_version and wheel.release.project not in portable_projects:
+            least_demanding.setdefault(wheel.release.project, wheel)
+    by_name = [least_demanding[project] for project in sorted(least_demanding)]
+    return max(by_name, key=lambda wheel: wheel.system_version, default=None)
 
 
 def _dotted(version: SystemVersion) -> str:

@@ -39,14 +39,14 @@ class RecordedFile(msgspec.Struct, frozen=True, omit_defaults=True):
     sha256: str
     name: str
     version: str = ""
-    """Empty if it is not known."""
+    """Empty if the version is not known."""
     index: str = ""
     """Empty for an archive by URL, and for a file of a git repository."""
     was_yanked: bool = False
     route: str = DEFAULT_SOURCE
-    """The source that the rules gave its name at that time, such as "private"."""
+    """The source to which the package's name was routed at that time, such as "private"."""
     built_requires: tuple[str, ...] | None = None
-    """Of a source archive that the run has built: the Requires-Dist of the resulting wheel."""
+    """The Requires-Dist of the wheel, if the file is a source archive that the run has built."""
 
     @classmethod
     def named(cls, filename: str, sha256: str, index: str = "") -> RecordedFile:
@@ -60,19 +60,19 @@ class RecordedFile(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def kind(self) -> FileKind:
-        """Whether it is a wheel."""
+        """Whether the file is a wheel or a source archive."""
         return "wheel" if self.filename.endswith(".whl") else "sdist"
 
     @property
-    def repository(self) -> str:
-        """The name of the git repository that it is a part of; empty for other files."""
+    def repository(self) -> str | None:
+        """The name of the git repository that the file belongs to; None for other files."""
         project = project_from_filename(self.filename) or ""
         if is_repository_archive(project, self.filename):
             return repository_name(project)
-        return ""
+        return None
 
     def by_hash(self) -> CandidateFile:
-        """Return the stored file. Its real URL may have a secret, and other content by now."""
+        """Return the file as found by its hash. Its real URL may have a secret, or new content."""
         url = f"http://node.invalid/{self.filename}"
         return CandidateFile(self.filename, url, self.kind, self.sha256)
 
@@ -95,26 +95,31 @@ class Trial(msgspec.Struct, frozen=True):
     digest: str
     """The `Needs.digest`. A trial says nothing about other files or settings."""
     command: str = ""
-    """The command that has succeeded with the network, if any."""
+    """The command that has succeeded with the network; empty if none has."""
     failure: str = ""
-    """Empty if it has also succeeded without."""
+    """Why the trial has failed; empty if it has succeeded with and without the network."""
     has_everything: bool = False
-    """Whether that command has installed all extras and groups."""
+    """Whether `command` has installed all extras and groups."""
     installed: tuple[TriedPackage, ...] = ()
     without_extras: tuple[TriedPackage, ...] = ()
-    """What an earlier run has installed, if only that could show which extras there are."""
+    """The packages of a first install without extras, if one was needed to learn their names."""
     sources: tuple[str, ...] = ()
-    """The `Concern.source` of each build that was in question just before or after it."""
+    """The `Concern.source` of each build that was in doubt just before or after the trial."""
     commits: tuple[str, ...] = ()
-    """Those that the branches and tags of its git dependencies had."""
+    """The commits that the branches and tags of the git dependencies had."""
     package: str = ""
     """The name of the project itself, if the command has installed that."""
     extras: tuple[str, ...] = ()
-    """Its Provides-Extra."""
+    """The Provides-Extra of the project itself."""
     newer_releases: tuple[str, ...] = ()
-    """Those that the tool has passed over, such as "lamp 2.0", if dpip cannot tell why."""
+    """The releases, such as "lamp 2.0", that the tool has passed over for an unknown reason."""
     planned: tuple[str, ...] = ()
-    """The `Plan.releases` just after it. A plan with any other release has not been tried."""
+    """The `Plan.releases` just after the trial. A plan with any other release is untried."""
+
+    @property
+    def has_run_pip(self) -> bool:
+        """Whether the program of `command` is pip."""
+        return self.command.startswith("pip ")
 
 
 class Recording(msgspec.Struct, frozen=True):
@@ -125,12 +130,17 @@ class Recording(msgspec.Struct, frozen=True):
     files: tuple[RecordedFile, ...] = ()
     platform: str = ""
     pythons: tuple[str, ...] = ()
-    """Such as "3.12". For a command, these are the likely ones."""
+    """The versions of Python of the run, such as "3.12". For a command, they are inferred."""
     covered: tuple[str, ...] = ()
     """The `UnreadFile.version` of each file whose program has run to its end."""
     trial: Trial | None = None
     has_failed: bool = False
     """Whether the command has ended with an error, perhaps before it had fetched everything."""
+
+    @property
+    def built_files(self) -> list[RecordedFile]:
+        """The source archives that the run has built."""
+        return [file for file in self.files if file.built_requires is not None]
 
     def after(self, earlier: Recording) -> Recording:
         """Return this recording with what still counts of the last one of the same command.
@@ -144,7 +154,7 @@ class Recording(msgspec.Struct, frozen=True):
             return self  # The project has changed, and may no longer need the earlier files.
         names = {file.name for file in self.files}
         filenames = {file.filename for file in self.files}
-        releases = {(x.name, x.version, x.index) for x in self.files if x.index}
+        releases = {(file.name, file.version, file.index) for file in self.files if file.index}
         kept = []
         for file in earlier.files:
             if file.filename in filenames:
@@ -153,8 +163,10 @@ class Recording(msgspec.Struct, frozen=True):
             if file.name not in names or (file.name, file.version, file.index) in releases:
                 kept.append(file)
         files, pythons = (*self.files, *kept), self.pythons
-        has_all = {x.filename for x in earlier.files} <= {x.filename for x in files}
-        if has_all and not earlier.has_failed and earlier.platform == self.platform:
+        has_all_earlier_files = {file.filename for file in earlier.files} <= {
+            file.filename for file in files
+        }
+        if has_all_earlier_files and not earlier.has_failed and earlier.platform == self.platform:
             pythons = tuple(sorted({*pythons, *earlier.pythons}))
         return replace(self, files=files, pythons=pythons, covered=self.covered or earlier.covered)
 
@@ -170,15 +182,15 @@ def load_recordings(home: Path) -> dict[Path, list[Recording]]:
         return {}
     with Databases(home) as databases:
         rows = read_additions(databases.state)
-    found: dict[Path, list[Recording]] = {}
+    by_folder: dict[Path, list[Recording]] = {}
     for _, folder, text in rows:
         recording = msgspec.convert(json.loads(text), Recording)
-        found.setdefault(folder, []).append(recording)
-    return found
+        by_folder.setdefault(folder, []).append(recording)
+    return by_folder
 
 
 def save_recording(home: Path, folder: Path, recording: Recording) -> None:
-    """Keep a recording in the place of the last one, and spare its files from the size limit."""
+    """Store a recording in place of the last one, and protect its files from the size limit."""
     folder = folder.resolve()
     for earlier in load_recordings(home).get(folder, ()):
         if earlier.identity == recording.identity:
@@ -187,7 +199,7 @@ def save_recording(home: Path, folder: Path, recording: Recording) -> None:
     # Unlike msgspec, `json` can write a path that is not valid Unicode.
     text = json.dumps(msgspec.to_builtins(recording))
     with Databases(home) as databases, opened(home) as archives:
-        keep_addition(databases.state, _key(folder, recording), folder, names, text)
+        keep_addition(databases.state, _row_key(folder, recording), folder, names, text)
         archives.touch({file.sha256 for file in recording.files})
         KeptPages(databases.state, databases.catalog).save(archives.pinned_names(), names)
 
@@ -195,8 +207,8 @@ def save_recording(home: Path, folder: Path, recording: Recording) -> None:
 def forget_recordings(home: Path, folder: Path, recordings: Iterable[Recording]) -> None:
     """Drop some recordings of a folder. Their files stay in the cache."""
     with Databases(home) as databases:
-        drop_additions(databases.state, [_key(folder, each) for each in recordings])
+        drop_additions(databases.state, [_row_key(folder, recording) for recording in recordings])
 
 
-def _key(folder: Path, recording: Recording) -> str:
+def _row_key(folder: Path, recording: Recording) -> str:
     return ADDITION + json.dumps([str(folder), "recording", recording.identity])

@@ -1,6 +1,6 @@
 """What `dpip prefetch` prints: the result for each file, as text or as JSON.
 
-Snapshots and wheelhouses use the same words. These state what is stored. Only a trial install lets
+Snapshots and wheelhouses use the same words, which state what is stored. Only a trial install lets
 dpip say that a project installs offline.
 """
 
@@ -33,7 +33,7 @@ MAX_LINES = 5
 
 
 class TaskResult(NamedTuple):
-    """A task after all steps."""
+    """A task with its plan and the verdict on that plan."""
 
     task: InstallTask
     plan: Plan
@@ -41,7 +41,7 @@ class TaskResult(NamedTuple):
 
     @property
     def has_known_dependencies(self) -> bool:
-        """Whether dpip knows the dependencies of its file."""
+        """Whether dpip knows the dependencies of the task's file."""
         return not self.verdict.of_kind(ConcernKind.HIDDEN_DEPENDENCIES)
 
 
@@ -65,13 +65,15 @@ class BetterPython(NamedTuple):
 def better_python(results: Sequence[TaskResult]) -> BetterPython | None:
     """Return the Python to advise for the results of one file and one Python, if any."""
     task = results[0].task
-    limited = [package for result in results for package in result.plan.wheel_pythons]
-    lacking = _unique(package.name for package in limited if task.python not in package.pythons)
+    limited_packages = [package for result in results for package in result.plan.wheel_pythons]
+    lacking = _unique_strings(
+        package.name for package in limited_packages if task.python not in package.pythons
+    )
     if not lacking or worst(results) is Status.STORED:
         return None
     allowed = projects.read(task.project.path).python
-    common = frozenset.intersection(*(package.pythons for package in limited))
-    versions = [version for version in common if allowed.includes(whole_version(version))]
+    common_versions = frozenset.intersection(*(package.pythons for package in limited_packages))
+    versions = [version for version in common_versions if allowed.includes(whole_version(version))]
     if not versions:
         return None
     installed = Pythons(os.environ).installed()
@@ -97,30 +99,37 @@ def worst(results: Iterable[TaskResult]) -> Status:
 def projects_as_json(results: Sequence[TaskResult]) -> Iterator[dict[str, Any]]:
     """Yield the result for each folder. `pythons` are those for which all its files are stored."""
     for folder, with_guesses in _by_folder(results).items():
-        own = deciding(with_guesses) or with_guesses
-        verdicts = [result.verdict for result in own]
+        decisive = deciding(with_guesses) or with_guesses
+        verdicts = [result.verdict for result in decisive]
         by_python = _by_python(with_guesses)
-        advice = filter(None, map(better_python, by_file_and_python(own)))
+        better_pythons = filter(None, map(better_python, by_file_and_python(decisive)))
+        stored_pythons = [
+            python for python, group in by_python.items() if worst(group) is Status.STORED
+        ]
         yield {
             "folder": str(folder),
-            "files": _unique(_file_name(result.task.project) for result in own),
-            "status": str(worst(own)),
-            "incidental": all(result.task.is_incidental for result in own),
-            "file_count": file_count(own),
-            "pythons": [
-                python
-                for python in sorted(by_python, key=Version)
-                if worst(by_python[python]) is Status.STORED
-            ],
+            "files": _unique_strings(_file_name(result.task.project) for result in decisive),
+            "status": str(worst(decisive)),
+            "incidental": all(result.task.is_incidental for result in decisive),
+            "file_count": file_count(decisive),
+            "pythons": sorted(stored_pythons, key=Version),
             "python_from": {
-                task.python: task.machines.python_from for task, _, _ in (*with_guesses, *own)
+                task.python: task.machines.python_from for task, _, _ in (*with_guesses, *decisive)
             },
-            "better_pythons": _unique(better.version for better in advice),
-            "missing": _unique(concern for verdict in verdicts for concern in verdict.problems),
-            "unknown": _unique(concern for verdict in verdicts for concern in verdict.doubts),
-            "on_team_node": sorted({name for result in own for name in result.plan.on_team_node}),
-            "installs_offline": _installs_offline(own),
-            "proved_by": _unique(verdict.proved_by for verdict in verdicts if verdict.proved_by),
+            "better_pythons": _unique_strings(better.version for better in better_pythons),
+            "missing": _unique_strings(
+                concern for verdict in verdicts for concern in verdict.problems
+            ),
+            "unknown": _unique_strings(
+                concern for verdict in verdicts for concern in verdict.doubts
+            ),
+            "on_team_node": sorted(
+                {name for result in decisive for name in result.plan.on_team_node}
+            ),
+            "installs_offline": _installs_offline(decisive),
+            "proved_by": _unique_strings(
+                verdict.proved_by for verdict in verdicts if verdict.proved_by
+            ),
         }
 
 
@@ -134,7 +143,7 @@ def heading(results: Sequence[TaskResult], *, names_pip: bool = False) -> str:
 
 
 def by_file_and_python(results: Iterable[TaskResult]) -> list[list[TaskResult]]:
-    """Return the results in groups. Those of one group differ in their platform or installer."""
+    """Group results by file and Python. Within a group, the platform or installer differs."""
     groups: dict[tuple[LocalProject, str], list[TaskResult]] = {}
     for result in results:
         groups.setdefault((result.task.project, result.task.python), []).append(result)
@@ -143,26 +152,26 @@ def by_file_and_python(results: Iterable[TaskResult]) -> list[list[TaskResult]]:
 
 def lines_for_files(results: Sequence[TaskResult]) -> Iterator[str]:
     """Yield the result for each file and Python."""
-    for own in by_file_and_python(results):
-        lines = _details(own)
-        if better := better_python(own):
+    for group in by_file_and_python(results):
+        lines = _details(group)
+        if better := better_python(group):
             lines.insert(0, str(better))
-        task, _, verdict = own[0]
+        task, _, verdict = group[0]
         # After a trial, the line names the command that has worked.
-        names_pip = task.is_for_pip and worst(own) is Status.STORED and not verdict.proved_by
+        names_pip = task.is_for_pip and worst(group) is Status.STORED and not verdict.proved_by
         if names_pip:
             lines[0] += "; uv, poetry and pdm need a lock file first"
         for line in lines:
-            yield printable(f"{heading(own, names_pip=names_pip)}: {line}")
+            yield printable(f"{heading(group, names_pip=names_pip)}: {line}")
 
 
 def lines_for_guesses(results: Sequence[TaskResult]) -> Iterator[str]:
     """Yield one line for the guessed Pythons that are stored, and one for the others."""
     guesses = [result for result in results if result.task.machines.is_guess]
     stored, failed = [], []
-    for python, own in _by_python(guesses).items():
-        named = f"{python} (from {own[0].task.machines.python_from})"
-        if worst(own) is Status.STORED:
+    for python, group in _by_python(guesses).items():
+        named = f"{python} (from {group[0].task.machines.python_from})"
+        if worst(group) is Status.STORED:
             stored.append(named)
         else:
             failed.append(named)
@@ -180,7 +189,7 @@ def counts(results: Sequence[TaskResult], unreadable: int = 0) -> str:
     numbers = Counter(map(worst, folders))
     line = f"{counted(len(folders), 'project')}: "
     line += ", ".join(f"{numbers[status]} {status}" for status in sorted(numbers))
-    line += _tried(results)
+    line += _trial_summary(results)
     if unreadable:
         line += f"; {counted(unreadable, 'file')} not read"
     return line
@@ -191,20 +200,24 @@ def success_line(results: Sequence[TaskResult]) -> str:
     number = len(_by_folder(results))
     pythons = " and ".join(sorted(_by_python(results), key=Version))
     line = f"{counted(number, 'project')}: {number} stored for offline use with Python {pythons}"
-    return line + _tried(results)
+    return line + _trial_summary(results)
 
 
 def incidental_failures(results: Sequence[TaskResult]) -> Iterator[str]:
     """Yield one line if something that was only found below the user's project is not stored."""
     failed = (task for task, _, verdict in deciding(results) if verdict.status is not Status.STORED)
-    if paths := _unique(task.project for task in failed if task.is_incidental):
+    if paths := _unique_strings(task.project for task in failed if task.is_incidental):
         names = printable(short_list(paths, MAX_LINES))
         yield f"Found below the project, but not stored: {names} (name one to see why)"
 
 
-def _tried(results: Sequence[TaskResult]) -> str:
-    tried = sum(map(_installs_offline, _by_folder(results).values()))
-    return f"; {tried} {'installs' if tried == 1 else 'install'} offline" if tried else ""
+def _trial_summary(results: Sequence[TaskResult]) -> str:
+    """Return the end of the last line, such as "; 2 install offline"; empty without a trial."""
+    count = sum(map(_installs_offline, _by_folder(results).values()))
+    if count == 0:
+        return ""
+    verb = "installs" if count == 1 else "install"
+    return f"; {count} {verb} offline"
 
 
 def could_be_tried(result: TaskResult) -> bool:
@@ -218,10 +231,12 @@ def could_be_tried(result: TaskResult) -> bool:
 
 
 def _details(results: Sequence[TaskResult]) -> list[str]:
+    """Return the lines for one file and Python: its problems, its doubts, or what is stored."""
     verdicts = [result.verdict for result in results]
     # Below the heading "missing", a doubt would read like another thing that is missing.
-    lines = _unique(problem for verdict in verdicts for problem in verdict.problems)
-    lines = lines or _unique(doubt for verdict in verdicts for doubt in verdict.doubts)
+    lines = _unique_strings(problem for verdict in verdicts for problem in verdict.problems)
+    if not lines:
+        lines = _unique_strings(doubt for verdict in verdicts for doubt in verdict.doubts)
     if lines:
         return shortened(lines, MAX_LINES, hint="(--json prints all)")
     line = counted(file_count(results), "file")
@@ -237,7 +252,7 @@ def _installs_offline(results: Sequence[TaskResult]) -> bool:
 
 
 def file_count(results: Iterable[TaskResult]) -> int:
-    """Return the number of their files. A lock file and a trial may name one by different URLs."""
+    """Return how many files some results need, counting a file with several URLs once."""
     return len({file.filename for result in results for file in result.plan.files})
 
 
@@ -263,5 +278,5 @@ def _by_python(results: Iterable[TaskResult]) -> dict[str, list[TaskResult]]:
     return groups
 
 
-def _unique(items: Iterable[object]) -> list[str]:
+def _unique_strings(items: Iterable[object]) -> list[str]:
     return list(dict.fromkeys(map(str, items)))

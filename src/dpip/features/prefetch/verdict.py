@@ -38,7 +38,7 @@ class Verdict:
 
     problems: tuple[Concern, ...] = ()
     doubts: tuple[Concern, ...] = ()
-    proved_by: str = ""
+    proved_by: str | None = None
     """The command that has succeeded without the network, if nothing has changed since."""
 
     @property
@@ -51,8 +51,8 @@ class Verdict:
         return Status.STORED
 
     def of_kind(self, *kinds: ConcernKind) -> list[Concern]:
-        """Return some of its problems and doubts."""
-        return [each for each in (*self.problems, *self.doubts) if each.kind in kinds]
+        """Return the problems and doubts that are of the given kinds."""
+        return [concern for concern in (*self.problems, *self.doubts) if concern.kind in kinds]
 
 
 def verdict_on(
@@ -65,26 +65,26 @@ def verdict_on(
     if brings_python:
         ignored.add(ConcernKind.NO_PYTHON)
     if source is InstallFrom.WHEELHOUSE:
-        # It is installed from a requirements file of its own, which names its Python.
+        # A wheelhouse has requirements files of its own, which name their Python.
         ignored |= {ConcernKind.NO_LOCK, ConcernKind.NO_PYTHON, ConcernKind.REMOTE_FILE}
     if source is InstallFrom.THIS_HOME:
-        # These are about what leaves the home, and with it the pages and the rules.
+        # These matter only for files that leave the home, and so lose its pages and rules.
         ignored |= {ConcernKind.WITHDRAWN, ConcernKind.OTHER_MACHINES, ConcernKind.MAY_BE_BLOCKED}
         # The files of the trial are still stored.
         ignored.add(ConcernKind.OUTDATED_TRIAL)
     if source is InstallFrom.THIS_HOME and plan.proved_by:
         # Locking takes pages and metadata. The home has them now, but a snapshot has only files.
         ignored |= {ConcernKind.NO_LOCK, ConcernKind.OUTDATED_LOCK}
-    if any(each.kind is ConcernKind.HIDDEN_DEPENDENCIES for each in plan.concerns):
-        # It would only repeat the advice.
+    if any(concern.kind is ConcernKind.HIDDEN_DEPENDENCIES for concern in plan.concerns):
+        # Both concerns have the same advice.
         ignored.add(ConcernKind.NO_LOCK)
 
-    concerns = [each for each in plan.concerns if each.kind not in ignored]
+    concerns = [concern for concern in plan.concerns if concern.kind not in ignored]
     # A trial has used the home's pages and files, so it says nothing about a snapshot.
-    is_current = all(each.kind is not ConcernKind.OUTDATED_TRIAL for each in plan.concerns)
+    is_current = all(concern.kind is not ConcernKind.OUTDATED_TRIAL for concern in plan.concerns)
     if not concerns and source is InstallFrom.THIS_HOME and is_current:
         return Verdict(proved_by=plan.proved_by)
     return Verdict(
-        problems=tuple(each for each in concerns if each.is_problem),
-        doubts=tuple(each for each in concerns if not each.is_problem),
+        problems=tuple(concern for concern in concerns if concern.is_problem),
+        doubts=tuple(concern for concern in concerns if not concern.is_problem),
     )

@@ -1,4 +1,7 @@
-"""What shows only when the plans of all projects in a snapshot are seen together. Pure."""
+"""The checks that need the plans of all projects in a snapshot together. Pure.
+
+One project may bring a release that another project would prefer, but must not get.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,7 @@ from typing import TYPE_CHECKING
 from packaging.specifiers import InvalidSpecifier, SpecifierSet
 
 from dpip.features.prefetch.concerns import Concern, ConcernKind
-from dpip.features.prefetch.planning.required import all_requirements
+from dpip.features.prefetch.planning.requirements import all_requirements
 from dpip.simple.filenames import parse_version
 from dpip.simple.names import normalize
 from dpip.simple.routing import project_of
@@ -28,10 +31,12 @@ class AllReleases:
 
     def __init__(self, fetched: FetchedPlans) -> None:
         self._record_of = fetched.catalog_entries
-        self._releases = dict.fromkeys(each for plan in fetched.plans for each in plan.packages)
+        self._releases = dict.fromkeys(
+            package for plan in fetched.plans for package in plan.packages
+        )
 
     def doubts(self, task: InstallTask, plan: Plan) -> Iterator[Concern]:
-        """Yield one for each release that a task may prefer, though its indexes lack it."""
+        """Yield a doubt for each release that a task may prefer, though its indexes lack it."""
         for release in self._releases:
             if release.name not in plan.looked_up:
                 continue
@@ -44,13 +49,14 @@ class AllReleases:
                     f"add `{release.name}!={release.version}` there",
                 )
 
-    def _why_not_offered(self, release: PlannedPackage, plan: Plan) -> str:
+    def _why_not_offered(self, release: PlannedPackage, plan: Plan) -> str | None:
+        """Return why the indexes of a plan would not offer a release; None if they would."""
         if any(file.yanked is not None for file in release.files):
             return "yanked"
-        own = [each for each in plan.packages if each.name == release.name]
-        if own and self._sources([release]) - self._sources(own):
+        planned = [package for package in plan.packages if package.name == release.name]
+        if planned and self._sources([release]) - self._sources(planned):
             return "from another source"
-        return ""
+        return None
 
     def _sources(self, releases: Iterable[PlannedPackage]) -> set[str]:
         """Return the indexes of those files that a snapshot lists on the page of their project."""
@@ -64,16 +70,23 @@ class AllReleases:
 
 
 def _is_newer(release: PlannedPackage, plan: Plan) -> bool:
+    """Return whether a release is newer than all that a plan has of the same project."""
     version = parse_version(release.version)
-    own = [parse_version(each.version) for each in plan.packages if each.name == release.name]
-    return version is not None and all(each < version for each in own if each)
+    if version is None:
+        return False
+    of_project = (package for package in plan.packages if package.name == release.name)
+    planned_versions = (parse_version(package.version) for package in of_project)
+    return all(planned < version for planned in planned_versions if planned)
 
 
 def _allows(task: InstallTask, release: PlannedPackage) -> bool:
+    """Return whether a task resolves its requirements, and these allow a release."""
     if task.needs.requirements is None:
         return False
     given = all_requirements(task.needs.requirements.everything, ())
-    specifier = ",".join(each.specifier for each in given if each.name == release.name)
+    specifier = ",".join(
+        requirement.specifier for requirement in given if requirement.name == release.name
+    )
     with suppress(InvalidSpecifier):
         return SpecifierSet(specifier).contains(release.version, prereleases=True)
     return True
@@ -83,11 +96,11 @@ def left_out(task: InstallTask, plan: Plan) -> set[str]:
     """Return those excluded names that a task would have needed."""
     names = {*plan.left_out, *(package.name for package in task.needs.lock.packages)}
     for recording in task.recordings:
-        for file in recording.files:
-            names.update((file.name, file.repository))
+        names.update(file.name for file in recording.files)
+        names.update(file.repository for file in recording.files if file.repository)
     # A git dependency may also be excluded by the name of its repository.
     urls = [package.url for package in task.needs.lock.packages]
     if task.needs.requirements:
-        urls += [each.url for each in task.needs.requirements.whole.repositories]
+        urls += [requirement.url for requirement in task.needs.requirements.whole.repositories]
     in_urls = normalize(" ".join(urls))
     return {name for name in task.excluded if name in names or f"/{name}" in in_urls}

@@ -36,6 +36,12 @@ if TYPE_CHECKING:
     from dpip.store.databases import Databases
 
 
+class PrivateInSnapshot(UsageError):
+    """A snapshot has private packages, and `--include-private` is not given."""
+
+    slug = "private-in-snapshot"
+
+
 class ProjectNotAllowed(UsageError):
     """The private files of a snapshot would replace a public project, or add to one of yours."""
 
@@ -46,7 +52,7 @@ class ProjectNotAllowed(UsageError):
 class SnapshotComparison:
     """The files that the index does not have, and those that could not be compared with it.
 
-    Both map the name of a file to the reason.
+    Both fields map the name of a file to the reason.
     """
 
     not_on_index: dict[str, str] = field(default_factory=dict)
@@ -82,7 +88,7 @@ async def compare_with_index(
             )
             comparison.not_compared[file.filename] = reason
 
-    async def work(upstream: ConfiguredIndex) -> None:
+    async def compare_waiting(upstream: ConfiguredIndex) -> None:
         while waiting:
             name, of_project = waiting.popitem()
             try:
@@ -90,7 +96,9 @@ async def compare_with_index(
             except DpipError as error:
                 # Indexes on object stores deny access to the names that they lack.
                 if isinstance(error, UpstreamUnavailable) and not isinstance(error, AccessDenied):
-                    of_project += [file for others in waiting.values() for file in others]
+                    of_project += [
+                        file for files_of_other in waiting.values() for file in files_of_other
+                    ]
                     waiting.clear()
                 comparison.not_compared |= {file.filename: error.message for file in of_project}
             else:
@@ -98,8 +106,8 @@ async def compare_with_index(
                 for file in of_project:
                     comparison.add(file, hashes)
 
-    async with contextlib.aclosing(_upstream(settings, databases)) as upstream:
-        await asyncio.gather(*(work(upstream) for _ in range(WORKERS)))
+    async with contextlib.aclosing(_upstream_client(settings, databases)) as upstream:
+        await asyncio.gather(*(compare_waiting(upstream) for _ in range(WORKERS)))
     return comparison
 
 
@@ -108,8 +116,8 @@ async def check_private_names(
     databases: Databases,
     files: Iterable[SnapshotFile],
     allowed: Collection[str],
-) -> str:
-    """Check that files which are new to a home may become its uploads; return a warning, or "".
+) -> str | None:
+    """Check that files which are new to a home may become its uploads; return any warning.
 
     `allowed` are the normalized names of the projects that the user lets the snapshot change.
     Raises ProjectNotAllowed, and UploadForbidden for a name that is routed to another source.
@@ -128,21 +136,22 @@ async def check_private_names(
             return False
         return packages.has_project(name) or routes.extends(name)
 
-    _refuse("add files to projects of this node", set(filter(is_own, names)))
+    _refuse_if_any("add files to projects of this node", set(filter(is_own, names)))
     new_names = {name for name in names if status_of(routes, name).is_only_upstreams}
     if not new_names:
-        return ""
+        return None
     listed = None
-    async with contextlib.aclosing(_upstream(settings, databases)) as upstream:
+    async with contextlib.aclosing(_upstream_client(settings, databases)) as upstream:
         await upstream.prepare()
         if not settings.offline and await upstream.health.accepts_connections():
             listed = await listed_by(upstream, new_names)
     served = {name for name in new_names if is_served(databases.catalog, name)}
-    _refuse("replace projects of the upstream index", served.union(listed or ()))
-    return NOT_CHECKED if listed is None else ""
+    _refuse_if_any("replace projects of the upstream index", served.union(listed or ()))
+    return NOT_CHECKED if listed is None else None
 
 
-def _refuse(effect: str, names: Collection[str]) -> None:
+def _refuse_if_any(effect: str, names: Collection[str]) -> None:
+    """Raise ProjectNotAllowed if there are projects on which an import would have an `effect`."""
     if names:
         options = " ".join(f"--allow-project {name}" for name in sorted(names))
         raise ProjectNotAllowed(
@@ -151,8 +160,8 @@ def _refuse(effect: str, names: Collection[str]) -> None:
         )
 
 
-def _upstream(settings: Settings, databases: Databases) -> ConfiguredIndex:
-    """Return a client that gives up at once on a closed machine."""
+def _upstream_client(settings: Settings, databases: Databases) -> ConfiguredIndex:
+    """Return a client for the upstream index that gives up at once on a closed machine."""
     url = saved_index_url(settings, databases.catalog)
     return ConfiguredIndex(
         settings._replace(index_url=url), is_optional=lambda: True, offline=settings.offline

@@ -39,17 +39,8 @@ from dpip.features.published.following import reading
 from dpip.features.published.indexes import Subscription
 from dpip.features.published.project_page import ProjectFolders, read_page
 from dpip.features.servers import pin_commands
-from dpip.features.snapshots.checks import check_private_names
-from dpip.features.snapshots.common import (
-    PrivateInSnapshot,
-    format_cids,
-    is_file,
-    mention_pythons,
-    named_snapshot,
-    names_of,
-    print_label_of_cids,
-    summary_of,
-)
+from dpip.features.snapshots.arguments import is_file, named_snapshot
+from dpip.features.snapshots.checks import PrivateInSnapshot, check_private_names
 from dpip.features.snapshots.creating import create_snapshot
 from dpip.features.snapshots.importing import (
     BadSnapshot,
@@ -65,6 +56,13 @@ from dpip.features.snapshots.showing import (
     verified_file,
 )
 from dpip.features.snapshots.snapshot import PIN, SnapshotFile
+from dpip.features.snapshots.summaries import (
+    format_cids,
+    mention_pythons,
+    names_of,
+    print_label_of_cids,
+    summary_of,
+)
 from dpip.features.snapshots.updates import pin_of_file
 from dpip.home import check_format
 from dpip.ipfs import CID
@@ -84,7 +82,7 @@ if TYPE_CHECKING:
     import argparse
     from collections.abc import Sequence
 
-    from dpip.features.snapshots.importing import VerifiedFile, VerifiedIndex
+    from dpip.features.snapshots.importing import VerifiedIndex
     from dpip.ipfs.disk import ContentPin
     from dpip.settings import Settings
     from dpip.simple.model import File
@@ -184,17 +182,18 @@ def run(args: argparse.Namespace) -> int:
 
 
 def _use(config: Settings, args: argparse.Namespace) -> None:
+    """Import a snapshot if it is a file, and install from it from now on: `snapshot use`."""
     following.require_changeable(config)
     imported: list[SnapshotFile] = []
     private_root = None
     if is_file(args.snapshot):
         index, pin = _import(config, Path(args.snapshot), args)
         wanted = Subscription("", root=str(index.root))
-        # Before the setting, so that no server follows a snapshot which it does not have yet.
+        # Shared before it is followed, so that no server follows a snapshot that it lacks.
         pin_commands.share(config.home, [pin], quiet=args.quiet)
         private_root = index.private_root
-        public = [each.file for each in index.public]
-        imported = [*public, *(each.file for each in index.private)]
+        public = [verified.file for verified in index.public]
+        imported = index.files
     else:
         wanted = named_snapshot(args.snapshot)
         public = _files_if_readable(config, args.snapshot, wanted.root)
@@ -204,12 +203,12 @@ def _use(config: Settings, args: argparse.Namespace) -> None:
         config._replace(upstream_timeout=seconds), public, quiet=args.quiet
     )
     order = map(Subscription.parse, following.follow(config, wanted, args))
-    for earlier in takewhile(lambda one: not one.is_same(wanted), order):
+    for earlier in takewhile(lambda other: not other.is_same(wanted), order):
         _warn_if_hidden(config, wanted.root, public, earlier)
     following.serve(config, args.serve, f"dpip snapshot use {wanted.root}")
     answer: dict[str, Any] = {
         "root": wanted.root,
-        "private_root": private_root and str(private_root),
+        "private_root": str(private_root) if private_root else None,
         "imported": [file.filename for file in imported],
     }
     if comparison.not_on_index:
@@ -241,9 +240,11 @@ def _with_other_content(
     """Return the names of those files of a snapshot that another one has with different hashes."""
     if not other.root:
         return []
-    # For the branch of a repository, the last import counts.
+    # Records of git branches may differ harmlessly: the last import counts.
     hashes = {
-        x.filename: x.sha256 for x in files if not is_repository_archive(x.project, x.filename)
+        file.filename: file.sha256
+        for file in files
+        if not is_repository_archive(file.project, file.filename)
     }
     listed: list[File] = []
     with ipfs_content.opened(config) as blocks:
@@ -254,7 +255,8 @@ def _with_other_content(
                 folder = theirs.find(project)
                 if not _has_folder(ours, project, folder):
                     listed += read_page(blocks, theirs.root, project, folder).files
-    return sorted(x.filename for x in listed if hashes.get(x.filename, x.sha256) != x.sha256)
+    in_both = [file for file in listed if file.filename in hashes]
+    return sorted(file.filename for file in in_both if file.sha256 != hashes[file.filename])
 
 
 def _has_folder(folders: ProjectFolders, project: str, folder: CID) -> bool:
@@ -265,7 +267,10 @@ def _has_folder(folders: ProjectFolders, project: str, folder: CID) -> bool:
 
 
 def _files_if_readable(config: Settings, address: str, root: str) -> list[SnapshotFile]:
-    """Return the files of a snapshot by its CID. Only the node may be able to reach its source."""
+    """Return the files of a snapshot that is named by its CID; none if it cannot be read.
+
+    That is only a warning, because the node may be able to reach a source that this command cannot.
+    """
     try:
         with reading.opened(config, address) as blocks:
             files = files_of(blocks, CID.parse(root))
@@ -289,52 +294,51 @@ def _import(
         verified_file(path, archives, databases, quiet=args.quiet, trusts_base=True) as index,
         Progress("storing", unit="B", quiet=args.quiet) as storing,
     ):
-        _check_private(path, index.private, databases, is_wanted=args.include_private)
-        _check_new_uploads(config, index.private, databases, args.allow_project)
+        private = [verified.file for verified in index.private]
+        _check_private(path, private, databases, is_wanted=args.include_private)
+        _check_new_uploads(config, private, databases, args.allow_project)
         pin = pin_of_file(path)
         if pin.name in archives.pins.names_of(index.root) and not args.quiet:
             sys.stderr.write(
                 "note: this snapshot is in use already, so removing an earlier file of it ends it\n"
             )
         confidential.accept(config, index.blocks, index.root)
-        for each in index.private:
-            file = each.file
+        for verified in index.private:
             changes.change(
                 config.home,
                 add_upload,
-                path=str(each.path.absolute()),
-                project=file.project,
-                filename=file.filename,
-                sha256=file.sha256,
+                path=str(verified.path.absolute()),
+                project=verified.file.project,
+                filename=verified.file.filename,
+                sha256=verified.file.sha256,
             )
-        note_private_files(databases.catalog, pin, (each.file.filename for each in index.private))
+        note_private_files(databases.catalog, pin, (file.filename for file in private))
         store_index(archives, databases.catalog, index, pin, storing.show)
-        for each in (*index.public, *index.private):
-            note_arrival(databases.catalog, each.file.project, each.file.sha256, str(index.root))
-    files = [each.file for each in (*index.public, *index.private)]
+        for file in index.files:
+            note_arrival(databases.catalog, file.project, file.sha256, str(index.root))
     if not args.quiet:
-        sys.stderr.write(f"Imported {summary_of(files)}\n")
-        mention_pythons(files)
+        sys.stderr.write(f"Imported {summary_of(index.files)}\n")
+        mention_pythons(index.files)
     return index, pin
 
 
 def _check_private(
-    path: Path, private: Sequence[VerifiedFile], databases: Databases, *, is_wanted: bool
+    path: Path, private: Sequence[SnapshotFile], databases: Databases, *, is_wanted: bool
 ) -> None:
     """Raise unless the private files can become private packages of this home."""
     if private and not is_wanted:
         raise PrivateInSnapshot(
-            f"{path} has private packages: {names_of(each.file for each in private)}",
+            f"{path} has private packages: {names_of(private)}",
             hint="add --include-private; these names will then never come from another index",
         )
-    if len({release_key(each.file.filename) for each in private}) < len(private):
-        # The second would be refused when the first is already listed.
+    if len({release_key(file.filename) for file in private}) < len(private):
+        # The second file would be refused halfway through the import.
         raise FileExists(f"{path} has a private file twice, or two sdists of one release", hint="")
     routes = databases.routes()
     of_team = [
-        each.file
-        for each in private
-        if TEAM in map(routes.source_of, (each.file.project, uploads_of(each.file.project)))
+        file
+        for file in private
+        if TEAM in (routes.source_of(file.project), routes.source_of(uploads_of(file.project)))
     ]
     if of_team:
         raise UsageError(
@@ -342,10 +346,8 @@ def _check_private(
             hint="import it on a node that is not a member of the team",
         )
     try:
-        for each in private:
-            PrivatePackages(databases.state).check_file(
-                each.file.project, each.file.filename, each.file.sha256
-            )
+        for file in private:
+            PrivatePackages(databases.state).check_file(file.project, file.filename, file.sha256)
     except FileExists as error:
         # The usual hint is for the author of a release.
         raise FileExists(
@@ -356,13 +358,13 @@ def _check_private(
 
 
 def _check_new_uploads(
-    config: Settings, private: Sequence[VerifiedFile], databases: Databases, allowed: Sequence[str]
+    config: Settings, private: Sequence[SnapshotFile], databases: Databases, allowed: Sequence[str]
 ) -> None:
     """Check the names of the private files that the home lacks or has deleted, and list them."""
     uploads = PrivatePackages(databases.state)
-    projects = {uploads.project_with(each.file.filename) for each in private}
+    projects = {uploads.project_with(file.filename) for file in private}
     known = {file.filename for project in projects for file in uploads.files(project)}
-    new = [each.file for each in private if each.file.filename not in known]
+    new = [file for file in private if file.filename not in known]
     if warning := asyncio.run(check_private_names(config, databases, new, allowed)):
         sys.stderr.write(f"warning: {warning}\n")
     for file in new:
@@ -373,30 +375,35 @@ def _check_new_uploads(
 
 # Listing snapshots
 
+_STATE_WORDS = {"used": "used", "only": "only", "made_here": "made here"}
+
 
 def _list(config: Settings, args: argparse.Namespace) -> None:
-    used = {one.root: one for one in following.followed(config) if one.root}
-    answer, rows, imports = [], [], imported_files(config)
+    """List the snapshots that are used or were made here: `snapshot list`."""
+    used = {index.root: index for index in following.followed(config) if index.root}
+    imports = imported_files(config)
+    answer, rows = [], []
     with ipfs_content.opened(config) as content:
         made = [str(root) for root in content.archives.pins.named(PIN)]
         for root in dict.fromkeys([*used, *made]):
-            files = None
-            # Of a snapshot that is used by its CID, the home may have only what was installed.
-            with contextlib.suppress(NotInStore):
-                files = public_files(content, root)
             facts = {
                 "used": root in used,
                 "only": root in used and used[root].only,
                 "made_here": root in made,
             }
-            state = ", ".join(key.replace("_", " ") for key, is_so in facts.items() if is_so)
-            about = "not all stored" if files is None else summary_of(files)
+            state = ", ".join(_STATE_WORDS[key] for key, is_true in facts.items() if is_true)
+            try:
+                files = public_files(content, root)
+            except NotInStore:
+                # Of a snapshot that is used by its CID, the home may have only what was installed.
+                about, count, size = "not all stored", None, None
+            else:
+                about, count = summary_of(files), len(files)
+                size = sum(file.size for file in files)
             of_files = (private_root_in(pin) for pin in imports if str(pin.cid) == root)
             if private_roots := list(dict.fromkeys(filter(None, of_files))):
                 about += f"; private packages: {', '.join(private_roots)}"
             rows.append((root, state, about))
-            size = None if files is None else sum(file.size for file in files)
-            count = None if files is None else len(files)
             answer.append({"root": root, **facts, "file_count": count, "bytes": size})
     # A terminal has no room for a CID and more in one line.
     table = Table((), [(state, f"{root}\n{about}") for root, state, about in rows])

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import shlex
 import sys
 from collections import Counter
 from dataclasses import dataclass, field, replace
@@ -16,7 +15,6 @@ from packaging.version import Version
 from dpip.base.errors import DpipError, OutputNotWritable, UsageError
 from dpip.base.files import output
 from dpip.base.git.sources import is_repository_archive
-from dpip.base.secrets.url_secrets import hide_secrets
 from dpip.base.system.claims import FileClaim
 from dpip.base.units import counted, format_size, short_list
 from dpip.cache.exits import Recipient
@@ -37,7 +35,7 @@ from dpip.features.prefetch.options import selection_of
 from dpip.features.prefetch.planning.plan import Plan, by_filename
 from dpip.features.prefetch.platforms import platform_of
 from dpip.features.prefetch.reading import unread
-from dpip.features.prefetch.reading.pythons import in_version_file, shown_path
+from dpip.features.prefetch.reading.pythons import in_version_file
 from dpip.features.prefetch.reading.search import projects_among
 from dpip.features.prefetch.reading.tasks import PrefetchRequest, read_projects
 from dpip.features.prefetch.recordings import load_recordings
@@ -51,33 +49,30 @@ from dpip.features.published.ipfs_content import is_car
 from dpip.features.servers import pin_commands
 from dpip.features.snapshots import verdicts
 from dpip.features.snapshots.across_plans import AllReleases, left_out
-from dpip.features.snapshots.common import (
-    PrivateInSnapshot,
+from dpip.features.snapshots.arguments import is_file, named_snapshot
+from dpip.features.snapshots.checks import PrivateInSnapshot
+from dpip.features.snapshots.importing import BadSnapshot, roots_of
+from dpip.features.snapshots.pythons import find_pythons
+from dpip.features.snapshots.snapshot import PIN, SnapshotFile, make_snapshot, write_car
+from dpip.features.snapshots.summaries import (
     coverage_of,
     format_cids,
-    is_file,
     mention_pythons,
     mention_repositories,
-    named_snapshot,
     names_of,
     print_coverage,
     print_label_of_cids,
     summary_of,
 )
-from dpip.features.snapshots.importing import BadSnapshot, roots_of
-from dpip.features.snapshots.pythons import find_pythons
-from dpip.features.snapshots.snapshot import PIN, SnapshotFile, make_snapshot, write_car
-from dpip.features.snapshots.updates import base_in_file, base_in_store, read_update, write_update
+from dpip.features.snapshots.trial_script import how_to_try_file
+from dpip.features.snapshots.updates import base_in_file, base_in_store, write_update
 from dpip.features.snapshots.verdicts import IncompleteSnapshot
 from dpip.features.snapshots.wheelhouse import lay_out
 from dpip.features.snapshots.wheelhouse_folder import check_folder, write_wheelhouse
 from dpip.home import Home, prepare
 from dpip.ipfs import CID
 from dpip.ipfs.disk import ContentPin
-from dpip.projects.conda import is_environment_file
-from dpip.projects.files import repository_of
 from dpip.projects.lookup import tool_of
-from dpip.projects.without_builds import working_directory
 from dpip.simple.filenames import release_key
 from dpip.simple.routing import project_of
 from dpip.store.archives.content_store import opened, with_file_errors
@@ -85,24 +80,23 @@ from dpip.store.catalog.digest_paths import DigestPath
 from dpip.store.catalog.file_records import OWN_INDEX
 from dpip.store.databases import Databases
 from dpip.store.team_config import is_server_of_team
-from dpip.tools.pip import PIP
 from dpip.tools.poetry import POETRY
-from dpip.tools.uv import UV
 
 if TYPE_CHECKING:
     import argparse
-    from collections.abc import Container, Iterable, Iterator, Sequence
+    from collections.abc import Container, Iterable, Mapping, Sequence
 
     from dpip.features.prefetch.reading.needs import InstallTask
     from dpip.features.prefetch.reading.unread import UnreadFile
-    from dpip.features.snapshots.updates import Base
+    from dpip.features.snapshots.snapshot import Snapshot
+    from dpip.features.snapshots.updates import UpdateBase
     from dpip.settings import Settings
     from dpip.store.catalog.file_records import FileRecord
 
 
 OLDEST_PYTHON = Version("3.11")
 """The oldest Python on which dpip runs."""
-_SOURCES = {"car": InstallFrom.SNAPSHOT, "wheelhouse": InstallFrom.WHEELHOUSE}
+_INSTALL_FROM = {"car": InstallFrom.SNAPSHOT, "wheelhouse": InstallFrom.WHEELHOUSE}
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,26 +104,26 @@ class _Contents:
     """What goes into a snapshot, in either format."""
 
     installs: Sequence[TaskResult] = ()
-    """Those of the projects, of `--with`, of recorded commands and of `--with-python`."""
+    """The results for the projects, `--with`, recorded commands and `--with-python`."""
     fetched: FetchedPlans = field(default_factory=FetchedPlans)
     records: Sequence[FileRecord] = ()
     """All files, with the seed packages."""
     seeds: frozenset[str] = frozenset()
     """The projects that only the seed packages have brought."""
     made_for: Sequence[str] = ()
-    uv_version: str = ""
-    """That of the uv which has chosen the archives of Python; empty if there are none."""
+    uv_version: str | None = None
+    """The version of the uv that has chosen the archives of Python, if there are any."""
     unread_files: Sequence[UnreadFile] = ()
     skipped: Sequence[Path] = ()
     warnings: Sequence[str] = ()
 
     @property
     def tasks(self) -> list[InstallTask]:
-        return [each.task for each in self.installs]
+        return [install.task for install in self.installs]
 
     def details(self) -> dict[str, object]:
         """Return the parts of the JSON that both formats have."""
-        added = [each.plan for each in self.installs if each.task.project.is_additions]
+        added = [install.plan for install in self.installs if install.task.project.is_additions]
         return {
             "verdict": str(report.worst(self.installs)),
             "unbuilt": verdicts.unbuilt_packages(self.installs),
@@ -144,14 +138,14 @@ class _Contents:
         lines = list(self.warnings)
         if not args.quiet:
             lines += how_to_try
-            results = [each for each in self.installs if not each.task.downloads]
-            for each in results:
-                files = counted(report.file_count([each]), "file")
-                system = platform_of(each.task.target)
-                lines.append(printable(f"{report.heading([each])} on {system}: {files}"))
+            results = [install for install in self.installs if not install.task.downloads]
+            for result in results:
+                files = counted(report.file_count([result]), "file")
+                system = platform_of(result.task.target)
+                lines.append(printable(f"{report.heading([result])} on {system}: {files}"))
             if results:
                 lines.append(report.counts(results, len(self.skipped)))
-            else:  # It has nothing but Python itself.
+            else:  # The snapshot has nothing but Python itself.
                 lines.append(f"It is made for {', '.join(self.made_for)}")
         sys.stderr.writelines(f"{line}\n" for line in lines)
 
@@ -162,60 +156,11 @@ def create_snapshot(config: Settings, args: argparse.Namespace) -> int:
     create = _create_wheelhouse if args.format == "wheelhouse" else _create_car
     with FileClaim(Home(config.home).claims) as claim:
         contents = create(config, args, claim)
-    return int(report.worst(contents.installs) is Status.MISSING)
-
-
-def _how_to_try_file(contents: _Contents, args: argparse.Namespace) -> Iterator[str]:
-    """Yield the lines that install the first project from nothing but the written file."""
-    results = [x for x in contents.installs if x.has_known_dependencies and not x.task.downloads]
-    tasks = [each.task for each in results if not each.task.project.is_additions]
-    if not (tasks and args.output and args.output.is_file()):
-        return
-    task, project = tasks[0], tasks[0].project
-    command = project.install_commands()[-1]
-    if project.requirement:
-        command = ("pip", "install", hide_secrets(project.requirement))
-    elif is_environment_file(project.path):
-        return  # Only conda installs from this file.
-    tool = tool_of(project.path)
-    if tool is UV and project.path.name == tool.lock_name:
-        # Otherwise uv would update an outdated lock file, and hide what fails behind the gap.
-        command = (*command, "--locked")
-    # The new environment may have no pip, and `dpip install` needs none.
-    words = ("dpip", *command[1:]) if tool is PIP else ("dpip", "run", "--", *command)
-    use = "dpip snapshot use" + " --include-private" * args.include_private
-    lines = [
-        'set -e; trial="$(mktemp -d)"',
-        'export DPIP_HOME="$trial/dpip" DPIP_OFFLINE=1 DPIP_PORT=0',
-        f'export {tool.name.upper()}_CACHE_DIR="$trial/cache"',
-    ]
-    if tool is UV:
-        # uv ignores the active environment, and a copy of the project may have a filled `.venv`.
-        lines[-1] += ' UV_PROJECT_ENVIRONMENT="$trial/venv"'
-    lines.append("""trap 'dpip node stop; rm -rf "$trial"' EXIT""")
-    if args.since:
-        if not is_file(args.since) or read_update(Path(args.since)):
-            lines.append(f"{use} EARLIER.car  # the whole snapshot, and each update since")
-        if is_file(args.since):
-            lines.append(f"{use} {shlex.quote(str(Path(args.since).absolute()))}")
-    lines.append(f"{use} {shlex.quote(str(args.output.absolute()))}")
-    folder = shown_path(working_directory(project.path).resolve())
-    if folder.is_absolute():
-        # That path would lead out of the copy.
-        folder = folder.relative_to(repository_of(folder, folder))
-    if folder != Path():
-        lines.append(f"cd {shlex.quote(str(folder))}")
-    python = "Python" if tool is UV else "a new, active environment of Python"
-    yield (
-        "To try the file before you carry it, run this in a copy of the project, with"
-        f" {python} {task.python} on {platform_of(task.target)}:"
-    )
-    yield "  ("
-    yield from (f"    {printable(line)}" for line in (*lines, shlex.join(words)))
-    yield "  )"
+    return 1 if report.worst(contents.installs) is Status.MISSING else 0
 
 
 def _check_file_options(args: argparse.Namespace) -> None:
+    """Raise for options that need `-o`, and for an output file that must not be replaced."""
     if args.output is None and (args.since or args.include_private):
         option = "--since" if args.since else "--include-private"
         raise UsageError(f"{option} is only for a file", hint="add -o FILE.car")
@@ -230,14 +175,16 @@ def _check_file_options(args: argparse.Namespace) -> None:
 
 
 def _create_car(config: Settings, args: argparse.Namespace, claim: FileClaim) -> _Contents:
+    """Make a snapshot, write it to a file if one is named, and print the results."""
     _check_file_options(args)
     base = _read_base(config, args) if args.since else None
     contents = _gather(config, args, claim)
     public, private = _needed_files(config, contents, args)
-    _refuse_twins(private)
+    files = [*public, *private]
+    _refuse_duplicates(private)
     if not args.quiet:
         _mention_other_hosts(contents.tasks, contents.records)
-    mention_repositories([*public, *private])
+    mention_repositories(files)
     is_restricted = UpstreamSharing(config).is_restricted()
     with opened(config.home) as archives:
         with Progress("hashing", unit="B", quiet=args.quiet) as progress:
@@ -257,42 +204,56 @@ def _create_car(config: Settings, args: argparse.Namespace, claim: FileClaim) ->
             )
         written = None
         if args.output is not None:
-            with (
-                Progress("writing", unit="B", quiet=args.quiet) as progress,
-                with_file_errors(),
-                output.OutputFile(args.output, private=bool(private) or is_restricted) as file,
-            ):
-                if base is None:
-                    written = write_car(snapshot, file, progress.show)
-                else:
-                    written = write_update(snapshot, base, file, progress.show)
+            written = _write_file(snapshot, base, args, is_secret=bool(private) or is_restricted)
     pin_commands.share(config.home, [ContentPin(snapshot.root, PIN)], quiet=args.quiet)
     kubo.update_daemon(config, f"the snapshot {snapshot.root} is stored on this node")
-    summary = f"Made a snapshot of {summary_of([*public, *private])}"
-    summary += f", {len(private)} private" if private else ""
+
+    summary = f"Made a snapshot of {_summary_with_private(public, private)}"
     if written is not None:
         summary += f"; wrote {format_size(written)} to {args.output}"
     elif not args.serve:
         where = "the team's servers" if is_server_of_team(config.home) else "this node"
         summary += f"; it is on {where} only, -o FILE.car writes it to a file"
-    covers = coverage_of([*public, *private])
+    covers = coverage_of(files)
     if not args.quiet:
         sys.stderr.write(f"{summary}\n")
         print_coverage(covers)
         _mention_different_pythons(contents.tasks)
-        mention_pythons([*public, *private])
+        mention_pythons(files)
         _mention_uv(contents, args)
     _warn_of_old_pythons(contents.tasks, has_python=args.with_python)
     answer = {
         "root": str(snapshot.root),
-        "private_root": snapshot.private_root and str(snapshot.private_root),
-        "files": [file.filename for file in (*public, *private)],
-        "bytes": sum(file.size for file in (*public, *private)),
+        "private_root": str(snapshot.private_root) if snapshot.private_root else None,
+        "files": [file.filename for file in files],
+        "bytes": sum(file.size for file in files),
         "written": written,
         "made_for": contents.made_for,
         "covers": covers,
         **contents.details(),
     }
+    _print_cids(snapshot, answer, args)
+    contents.print_results(args, how_to_try_file(contents.installs, args))
+    following.serve(config, args.serve, f"dpip snapshot use {snapshot.root}")
+    return contents
+
+
+def _write_file(
+    snapshot: Snapshot, base: UpdateBase | None, args: argparse.Namespace, *, is_secret: bool
+) -> int:
+    """Write a snapshot, or its update since a `base`, to the output file; return the size."""
+    with (
+        Progress("writing", unit="B", quiet=args.quiet) as progress,
+        with_file_errors(),
+        output.OutputFile(args.output, private=is_secret) as file,
+    ):
+        if base is None:
+            return write_car(snapshot, file, progress.show)
+        return write_update(snapshot, base, file, progress.show)
+
+
+def _print_cids(snapshot: Snapshot, answer: Mapping[str, object], args: argparse.Namespace) -> None:
+    """Print the CIDs of a new snapshot, or with --json the whole `answer`."""
     if not (args.quiet or args.json):
         print_label_of_cids(snapshot.private_root)
     if args.output is None:
@@ -301,12 +262,15 @@ def _create_car(config: Settings, args: argparse.Namespace, claim: FileClaim) ->
         # The file may be standard output.
         cids = format_cids(snapshot.root, snapshot.private_root)
         output.report(args.output, json.dumps(answer) if args.json else cids)
-    contents.print_results(args, _how_to_try_file(contents, args))
-    following.serve(config, args.serve, f"dpip snapshot use {snapshot.root}")
-    return contents
 
 
-def _read_base(config: Settings, args: argparse.Namespace) -> Base:
+def _summary_with_private(public: Sequence[SnapshotFile], private: Sequence[SnapshotFile]) -> str:
+    """Return a summary such as "3 files, 1.2 MB, 1 private"."""
+    summary = summary_of([*public, *private])
+    return f"{summary}, {len(private)} private" if private else summary
+
+
+def _read_base(config: Settings, args: argparse.Namespace) -> UpdateBase:
     """Return the snapshot that --since names."""
     root = CID.parse(named_snapshot(args.since).root)
     if _is_file_of(args.output, args.since):
@@ -333,18 +297,19 @@ def _is_file_of(path: Path, snapshot: str) -> bool:
     return False
 
 
-def _refuse_twins(private: Sequence[SnapshotFile]) -> None:
+def _refuse_duplicates(private: Sequence[SnapshotFile]) -> None:
     """Raise UsageError for private files that no machine could import together."""
     counts = Counter(release_key(file.filename) for file in private)
-    if twins := [file.filename for file in private if counts[release_key(file.filename)] > 1]:
+    if duplicates := [file.filename for file in private if counts[release_key(file.filename)] > 1]:
         raise UsageError(
             "a private release can have only one source archive, and one wheel for each platform:"
-            f" {printable(short_list(twins))}",
+            f" {printable(short_list(duplicates))}",
             hint="let the projects use the same file, or make a snapshot of each",
         )
 
 
 def _create_wheelhouse(config: Settings, args: argparse.Namespace, claim: FileClaim) -> _Contents:
+    """Write a wheelhouse, and print how to install from it."""
     folder = args.output
     if folder is None:
         raise UsageError("a wheelhouse is a folder", hint="name it with -o DIR")
@@ -354,45 +319,50 @@ def _create_wheelhouse(config: Settings, args: argparse.Namespace, claim: FileCl
     check_folder(folder)
     contents = _gather(config, args, claim)
     entries = contents.fetched.catalog_entries
-    house = lay_out(contents.records, contents.installs, entries, projects_among(contents.skipped))
+    wheelhouse = lay_out(
+        contents.records, contents.installs, entries, projects_among(contents.skipped)
+    )
     public, private = _needed_files(config, contents, args)
     is_secret = bool(private) or UpstreamSharing(config).is_restricted()
-    with opened(config.home) as archives, Progress("writing", unit="B", quiet=args.quiet) as bar:
-        size = write_wheelhouse(house, folder, archives, bar.show, private=is_secret)
+    with (
+        opened(config.home) as archives,
+        Progress("writing", unit="B", quiet=args.quiet) as progress,
+    ):
+        size = write_wheelhouse(wheelhouse, folder, archives, progress.show, private=is_secret)
     covers = coverage_of([*public, *private])
     if not args.quiet:
-        summary = summary_of([*public, *private]) + (f", {len(private)} private" if private else "")
+        summary = _summary_with_private(public, private)
         sys.stderr.write(f"Wrote a wheelhouse of {summary} to {folder}\n")
         print_coverage(covers)
         _mention_different_pythons(contents.tasks)
         _mention_uv(contents, args)
-    sys.stderr.writelines(f"{printable(line)}\n" for line in house.notes(folder))
+    sys.stderr.writelines(f"{printable(line)}\n" for line in wheelhouse.notes(folder))
     answer = {
         "folder": str(folder),
-        "files": list(house.archives),
+        "files": list(wheelhouse.archives),
         "bytes": size,
         "made_for": contents.made_for,
         "covers": covers,
         "requirements": [
             {
-                "file": each.name,
-                "for": each.title,
-                "production": each.packages.is_production,
-                "source_archives": each.source_archives,
-                "pip_command": each.pip_command(folder),
-                "uv_command": each.uv_command(folder),
+                "file": file.name,
+                "for": file.title,
+                "production": file.packages.is_production,
+                "source_archives": file.source_archives,
+                "pip_command": file.pip_command(folder),
+                "uv_command": file.uv_command(folder),
             }
-            for each in house.requirements
+            for file in wheelhouse.requirements
         ],
-        "python_command": house.python_command(folder) if house.pythons else None,
+        "python_command": wheelhouse.python_command(folder) if wheelhouse.pythons else None,
         **contents.details(),
     }
-    print_result(answer, *map(printable, house.instructions(folder)), as_json=args.json)
+    print_result(answer, *map(printable, wheelhouse.instructions(folder)), as_json=args.json)
     how_to_try = (
         "To try the folder before you carry it, run its `pip install` line in a new environment,"
         " and add --no-cache-dir. That line uses no index, and no data directory of dpip"
     )
-    contents.print_results(args, [how_to_try] if house.requirements else [])
+    contents.print_results(args, [how_to_try] if wheelhouse.requirements else [])
     return contents
 
 
@@ -414,26 +384,22 @@ def _gather(config: Settings, args: argparse.Namespace, claim: FileClaim) -> _Co
     unread.mention(unread_files, args.places)
     _mention_additions(read.tasks)
     if not (args.with_python or any(map(_asks_for_packages, read.tasks))):
+        places = ", ".join(str(place.absolute()) for place in args.places)
         raise UsageError(
-            f"no requirements found in {', '.join(str(each.absolute()) for each in args.places)}",
+            f"no requirements found in {places}",
             hint="name a lock file, a requirements file, or the folder of a project",
         )
-    tasks = targets = read.tasks
-    if not targets:
-        # A Python without a project is for the same machines as a package without one.
-        targets = read_projects(
-            replace(request, places=(), requirements=SEEDS[:1], selection=None), {}
-        ).tasks
+    tasks = read.tasks
     if args.with_python:
         # Each guess would add a whole Python, or fail for lack of one.
         tasks = tuple(task for task in tasks if not task.machines.is_guess)
-        targets = tasks or targets
-    elif any(task.machines.is_guess for task in tasks):
-        tasks = targets = _without_failing_guesses(tasks, config, args, claim)
-    uv_version = ""
-    if args.with_python:
+        targets = tasks or read.tasks or _tasks_without_project(request)
         pythons = find_pythons(targets, args.python)
         tasks, uv_version = (*tasks, *pythons.tasks), pythons.uv_version
+    else:
+        if any(task.machines.is_guess for task in tasks):
+            tasks = _without_failing_guesses(tasks, config, args, claim)
+        targets, uv_version = tasks, None
 
     fetched = fetch(tasks, config, claim, quiet=args.quiet)
     print_commits(fetched.commits)
@@ -448,17 +414,28 @@ def _gather(config: Settings, args: argparse.Namespace, claim: FileClaim) -> _Co
 
     needed = list(fetched.catalog_entries.values())
     seeds = _seeds_to_add(config, needed, targets, claim, args)
+    made_for = {f"Python {task.python} on {platform_of(task.target)}" for task in targets}
     return _Contents(
         installs=installs,
         fetched=fetched,
         records=[*needed, *seeds],
-        seeds=frozenset(x.project for x in seeds) - {project_of(x.project) for x in needed},
-        made_for=sorted({f"Python {x.python} on {platform_of(x.target)}" for x in targets}),
+        seeds=frozenset(record.project for record in seeds) - _projects_of(needed),
+        made_for=sorted(made_for),
         uv_version=uv_version,
         unread_files=unread_files,
         skipped=read.skipped,
         warnings=list(verdicts.warnings(installs, request)),
     )
+
+
+def _tasks_without_project(request: PrefetchRequest) -> tuple[InstallTask, ...]:
+    """Return tasks for the machines of a request that has no project, as if for `--with pip`."""
+    request = replace(request, places=(), requirements=SEEDS[:1], selection=None)
+    return read_projects(request, {}).tasks
+
+
+def _projects_of(records: Iterable[FileRecord]) -> set[str]:
+    return {project_of(record.project) for record in records}
 
 
 def _results(
@@ -468,9 +445,9 @@ def _results(
     installs = []
     # The requirements files of a wheelhouse leave no choice.
     offered = AllReleases(FetchedPlans() if args.format == "wheelhouse" else fetched)
-    for task, alone in zip(tasks, fetched.plans, strict=True):
-        plan = alone.with_concerns(offered.doubts(task, alone))
-        verdict = verdict_on(plan, _SOURCES[args.format], brings_python=args.with_python)
+    for task, own_plan in zip(tasks, fetched.plans, strict=True):
+        plan = own_plan.with_concerns(offered.doubts(task, own_plan))
+        verdict = verdict_on(plan, _INSTALL_FROM[args.format], brings_python=args.with_python)
         installs.append(TaskResult(task, plan, verdict))
     return installs
 
@@ -498,7 +475,8 @@ def _asks_for_packages(task: InstallTask) -> bool:
 
 
 def _warn_of_excluded(names: Sequence[str], installs: Sequence[TaskResult]) -> None:
-    needed = set(SEEDS).union(*(left_out(each.task, each.plan) for each in installs))
+    """Say which names of `--exclude` were left out, and which nothing has asked for."""
+    needed = set(SEEDS).union(*(left_out(install.task, install.plan) for install in installs))
     if excluded := [name for name in names if name in needed]:
         sys.stderr.write(f"warning: left out of the snapshot: {', '.join(excluded)}\n")
     if unused := [name for name in names if name not in needed]:
@@ -506,7 +484,7 @@ def _warn_of_excluded(names: Sequence[str], installs: Sequence[TaskResult]) -> N
 
 
 def _mention_yanked(plan: Plan) -> None:
-    """Say what pip would say, and cannot on the closed machine. This includes deleted files."""
+    """Name the yanked and deleted releases, of which pip cannot warn on the closed machine."""
     reasons = {}
     for package in plan.packages:
         for file in by_filename(package.files):
@@ -522,13 +500,13 @@ def _mention_different_pythons(tasks: Sequence[InstallTask]) -> None:
     for task in tasks:
         by_project.setdefault(str(task.project), set()).add(task.python)
     if len(set(map(frozenset, by_project.values()))) > 1:
-        listed = [f"{name} ({', '.join(sorted(each))})" for name, each in by_project.items()]
+        listed = [f"{name} ({', '.join(sorted(pythons))})" for name, pythons in by_project.items()]
         names = printable(short_list(listed))
         sys.stderr.write(f"note: each project is covered only for its own Python: {names}\n")
 
 
 def _mention_additions(tasks: Sequence[InstallTask]) -> None:
-    """Name what no file of the project shows, even with --quiet: somebody has to approve it."""
+    """Name what recorded commands add, even with --quiet: no file of the project shows it."""
     added = {task.project: task for task in tasks if task.project.is_additions}
     for project, task in added.items():
         names = ", ".join(sorted({file.name for file in task.recorded_files()})) or "none"
@@ -555,21 +533,25 @@ def _seeds_to_add(
     seeds = list(fetch_seeds(machines, config, claim, quiet=args.quiet, excluded=excluded).records)
     with opened(config.home) as archives, Databases(config.home) as databases:
         exits = HomeExits(config, databases, archives)
-        # A private one would need --include-private, and would hide its project on the other side.
-        private = {
-            project_of(each.project)
-            for each in (*needed, *seeds)
-            if exits.refusal_of(Recipient.CARRIER, each)
-        }
-    taken = {each.filename for each in needed}
-    unwanted = set(private)
+        # A private seed would need --include-private, and hide its project on the closed machine.
+        unwanted = _projects_of(
+            record for record in (*needed, *seeds) if exits.refusal_of(Recipient.CARRIER, record)
+        )
     if args.format == "wheelhouse":
-        # Its line applies no build constraints, so a build would take the newer seed package.
-        constraints = (x for task in targets for x in task.needs.limits.build_constraints)
-        needed_names = {project_of(each.project) for each in needed}
-        unwanted |= needed_names.intersection(each.requirement.name for each in constraints)
-    seeds = [x for x in seeds if x.filename not in taken and project_of(x.project) not in unwanted]
-    present = {*args.exclude, *(project_of(each.project) for each in (*needed, *seeds))}
+        # Its pip command applies no build constraints, so a build would take the newer seed.
+        constrained = {
+            constraint.requirement.name
+            for task in targets
+            for constraint in task.needs.limits.build_constraints
+        }
+        unwanted |= _projects_of(needed) & constrained
+    needed_filenames = {record.filename for record in needed}
+    seeds = [
+        seed
+        for seed in seeds
+        if seed.filename not in needed_filenames and project_of(seed.project) not in unwanted
+    ]
+    present = _projects_of([*needed, *seeds]) | excluded
     if (absent := [name for name in SEEDS if name not in present]) and not args.quiet:
         sys.stderr.write(
             f"note: new environments may need {', '.join(absent)}, which your index does not offer"
@@ -587,15 +569,21 @@ def _needed_files(
         files = _stored_files(databases, contents.records, with_times=has_cutoff)
         exits = HomeExits(config, databases, archives)
         exits.require_unblocked(contents.records)
-        refused = {x.sha256 for x in contents.records if exits.refusal_of(Recipient.CARRIER, x)}
-        public, private = _by_audience(files, refused)
+        refused = {
+            record.sha256
+            for record in contents.records
+            if exits.refusal_of(Recipient.CARRIER, record)
+        }
+        public, private = _public_and_private(files, refused)
     if private and not args.include_private:
+        if args.format == "wheelhouse":
+            hint = "to write them into the wheelhouse, add --include-private"
+        else:
+            hint = "to write them into a file, add -o FILE.car --include-private"
         raise PrivateInSnapshot(
-            f"the project needs packages that are private, by URL or from another index:"
+            "the project needs packages that are private, by URL or from another index:"
             f" {names_of(private)}",
-            hint="to write them into the wheelhouse, add --include-private"
-            if args.format == "wheelhouse"
-            else "to write them into a file, add -o FILE.car --include-private",
+            hint=hint,
         )
     return public, private
 
@@ -603,7 +591,7 @@ def _needed_files(
 def _warn_of_old_pythons(tasks: Sequence[InstallTask], *, has_python: bool) -> None:
     """Point to a wheelhouse if the closed machine may have no Python that can run dpip."""
     versions = {Version(task.python) for task in tasks}
-    if old := sorted(each for each in versions if each < OLDEST_PYTHON):
+    if old := sorted(version for version in versions if version < OLDEST_PYTHON):
         # Whoever brings Python 3.9 along has dpip and uv there.
         label = "note" if has_python else "warning"
         sys.stderr.write(
@@ -617,12 +605,13 @@ def _warn_of_old_pythons(tasks: Sequence[InstallTask], *, has_python: bool) -> N
 def _mention_uv(contents: _Contents, args: argparse.Namespace) -> None:
     """Say what the closed machine needs in order to get the project's Python."""
     if version := contents.uv_version:
-        has_it = any(each.filename.startswith(f"uv-{version}-") for each in contents.records)
-        sys.stderr.write(
-            f"note: install its Python with uv {version}, because other versions ask for other"
-            f" archives{'' if has_it else f'; --with uv=={version} adds that uv'}\n"
+        note = (
+            f"install its Python with uv {version}, because other versions ask for other archives"
         )
-    elif not args.python and any(in_version_file(x.project.folder) for x in contents.tasks):
+        if not any(record.filename.startswith(f"uv-{version}-") for record in contents.records):
+            note += f"; --with uv=={version} adds that uv"
+        sys.stderr.write(f"note: {note}\n")
+    elif not args.python and any(in_version_file(task.project.folder) for task in contents.tasks):
         sys.stderr.write(
             "note: if the closed machine lacks the Python in .python-version, add --with-python\n"
         )
@@ -644,10 +633,10 @@ def _mention_other_hosts(tasks: list[InstallTask], records: Sequence[FileRecord]
             " client without dpip may not get them:"
             f" {printable(short_list(sorted(elsewhere)))}\n"
         )
-    for tool in dict.fromkeys(tool_of(task.project.path) for task in tasks):
-        if tool is POETRY:
-            needed = "`dpip run`, or a mirror plugin,"
-            sys.stderr.write(f"note: {tool.name} needs {needed} to use a snapshot\n")
+    if any(tool_of(task.project.path) is POETRY for task in tasks):
+        sys.stderr.write(
+            f"note: {POETRY.name} needs `dpip run`, or a mirror plugin, to use a snapshot\n"
+        )
 
 
 def _stored_files(
@@ -662,18 +651,21 @@ def _stored_files(
         uploaded = _upload_time(databases, record) if with_times else None
         project = project_of(record.project)
         file = SnapshotFile(project, record.filename, stored.sha256, stored.size, uploaded)
-        same = by_name.setdefault(file.filename, set())
+        namesakes = by_name.setdefault(file.filename, set())
         if uploaded:
-            same.discard(file)  # a copy by URL is equal, but has no time
-        same.add(file)
+            # A copy from a URL compares equal, but has no upload time.
+            namesakes.discard(file)
+        namesakes.add(file)
     files: set[SnapshotFile] = set()
-    for filename, same in by_name.items():
-        if len(same) > 1:
-            sys.stderr.write(
-                f"warning: {len(same)} different files are named {printable(filename)};"
-                " only a lock file with their hashes finds them in the snapshot\n"
-            )
-        files.update(same if len(same) == 1 else map(_named_by_hash, same))
+    for filename, namesakes in by_name.items():
+        if len(namesakes) == 1:
+            files.update(namesakes)
+            continue
+        sys.stderr.write(
+            f"warning: {len(namesakes)} different files are named {printable(filename)};"
+            " only a lock file with their hashes finds them in the snapshot\n"
+        )
+        files.update(map(_named_by_hash, namesakes))
     return sorted(files)
 
 
@@ -689,7 +681,7 @@ def _upload_time(databases: Databases, record: FileRecord) -> str | None:
     return next((file.upload_time for file in listed if file.filename == record.filename), None)
 
 
-def _by_audience(
+def _public_and_private(
     files: Sequence[SnapshotFile], refused: Container[str | None]
 ) -> tuple[list[SnapshotFile], list[SnapshotFile]]:
     """Return the public and the private files. One private file makes its project private."""

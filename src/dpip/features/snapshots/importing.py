@@ -63,10 +63,9 @@ if TYPE_CHECKING:
     from dpip.simple.model import Project
     from dpip.store.catalog.catalog import Catalog
 
-    Listed = tuple[SnapshotFile, CID, CID | None]
-    """An archive, its CID, and that of its metadata file."""
 
-_HEADER = "its header"
+_ERRORS_OF_HOME = (Damaged, Unavailable, Unwritable)
+"""The errors of the block store that say nothing about the snapshot."""
 
 
 class BadSnapshot(DpipError):
@@ -79,6 +78,14 @@ class BadSnapshot(DpipError):
 
 class MissingBlocks(BadSnapshot):
     """A part of a snapshot is not there. What is there may be sound."""
+
+
+class _ListedFile(NamedTuple):
+    """An archive on a page, with its CID and that of its metadata file."""
+
+    file: SnapshotFile
+    cid: CID
+    metadata: CID | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,8 +110,12 @@ class VerifiedIndex:
     is_whole: bool = True
     """False if the home has supplied blocks that the file lacks."""
     unchanged: Mapping[str, CID] = field(default_factory=dict)
-    """The directories of the public projects that the home has from the base. Nothing of them is
-    in the scratch folder."""
+    """The directories of the public projects that are as in the base, and so are not unpacked."""
+
+    @property
+    def files(self) -> list[SnapshotFile]:
+        """All files, the public ones first."""
+        return [verified.file for verified in (*self.public, *self.private)]
 
     @property
     def new_public(self) -> list[VerifiedFile]:
@@ -127,7 +138,7 @@ class _KnownProject(NamedTuple):
     """A project that an earlier import has verified and stored."""
 
     directory: CID
-    listed: list[Listed]
+    listed: list[_ListedFile]
 
 
 @contextlib.contextmanager
@@ -138,10 +149,10 @@ def verified(
     progress: ShowProgress,
     base: NamedBase | None = None,
 ) -> Iterator[VerifiedIndex]:
-    """Verify a CAR file, and unpack its archives; those that are left are deleted in the end.
+    """Verify a CAR file, and unpack its archives. Those not stored are deleted after the block.
 
     The home's private files do not stand in for missing blocks, because a file can name any hash.
-    What the file shares with its `base` is only hashed again, if the home has imported that.
+    What the file shares with its `base` is only hashed again, if the home has imported that base.
     Raises BadSnapshot, DiskFull, HomeNotWritable, and OSError for the file.
     """
     scratch = archives.files.scratch
@@ -153,29 +164,25 @@ def verified(
         with disk_errors(scratch):
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory("", "import-", scratch)))
         blocks = file_blocks(path, source, stored)
-        first, *second = (root.to_v1() for root in blocks.roots)
-        known = _unchanged(path, blocks, base, archives, private_files) if base else {}
-        listings = [_listed(path, blocks, blocks.roots[0], known)]
-        listings += (_listed(path, blocks, root) for root in blocks.roots[1:])
-        public, *private = (
-            [
-                VerifiedFile(file, cid, metadata, inside(folder, f"{file.sha256}-{cid}"))
-                for file, cid, metadata in listing
-            ]
-            for listing in listings
-        )
+        known = _unchanged_projects(path, blocks, base, archives, private_files) if base else {}
+        public = _in_scratch(folder, _listed_files(path, blocks, blocks.roots[0], known))
+        private_root, private = None, []
+        if len(blocks.roots) == 2:
+            private_root = blocks.roots[1].to_v1()
+            private = _in_scratch(folder, _listed_files(path, blocks, blocks.roots[1]))
         index = VerifiedIndex(
-            first,
-            next(iter(second), None),
+            blocks.roots[0].to_v1(),
+            private_root,
             public,
-            next(iter(private), []),
+            private,
             blocks,
             unchanged={name: project.directory for name, project in known.items()},
         )
         _unpack_all(path, index, folder, progress)
-        with blaming(path, "a page"):
-            unpacked = {each.cid.multihash for each in (*index.public, *index.private)}
+        with reading_part(path, "a page"):
+            unpacked = {archive.cid.multihash for archive in (*public, *private)}
             unpacked |= index.skipped_blocks()
+            # Reading the remaining blocks verifies them.
             for root in blocks.roots:
                 for _ in walk(blocks, root, unpacked):
                     pass
@@ -184,7 +191,15 @@ def verified(
         yield replace(index, is_whole=not (from_home or known))
 
 
-def _unchanged(
+def _in_scratch(folder: Path, listing: list[_ListedFile]) -> list[VerifiedFile]:
+    """Return the listed files with the paths to which they will be unpacked."""
+    return [
+        VerifiedFile(file, cid, metadata, inside(folder, f"{file.sha256}-{cid}"))
+        for file, cid, metadata in listing
+    ]
+
+
+def _unchanged_projects(
     path: Path,
     blocks: car.FileBlockstore,
     base: NamedBase,
@@ -201,10 +216,10 @@ def _unchanged(
     for name, directory in _projects_among(_root_entries(path, budgeted, blocks.roots[0])):
         if of_base.get(name) != directory:
             continue
-        with blaming(path, f"the page of {name}"):
+        with reading_part(path, f"the page of {name}"):
             entries = _entries(budgeted, directory)
             page = _json_page(path, budgeted, name, entries)
-        listed: list[Listed] = []
+        listed: list[_ListedFile] = []
         for file in page.files:
             sha256 = file.sha256 or ""
             size = _size_if_intact(archives, sha256, file.filename)
@@ -213,7 +228,7 @@ def _unchanged(
                 break
             metadata = entries.get(f"{file.filename}.metadata")
             stored = SnapshotFile(name, file.filename, sha256, size)
-            listed.append((stored, entries[file.filename], metadata))
+            listed.append(_ListedFile(stored, entries[file.filename], metadata))
         else:
             projects[name] = _KnownProject(directory, listed)
     return projects
@@ -231,8 +246,8 @@ def _size_if_intact(archives: Archives, sha256: str, filename: str) -> int | Non
 
 
 def file_blocks(path: Path, source: BinaryIO, stored: Blockstore) -> car.FileBlockstore:
-    """Return the blocks of a snapshot's open file, in front of others. Raises BadSnapshot."""
-    with blaming(path, _HEADER):
+    """Return the blocks of a snapshot's open file, backed by `stored` ones. Raises BadSnapshot."""
+    with _reading_header(path):
         blocks = car.FileBlockstore(source, stored)
     if len(blocks.roots) not in {1, 2}:
         raise BadSnapshot(f"{path} is not a snapshot: it has {len(blocks.roots)} roots", hint="")
@@ -241,7 +256,7 @@ def file_blocks(path: Path, source: BinaryIO, stored: Blockstore) -> car.FileBlo
 
 def roots_of(path: Path) -> list[CID]:
     """Return the CIDs in the header of a CAR file, unverified. Raises BadSnapshot and OSError."""
-    with path.open("rb") as source, blaming(path, _HEADER):
+    with path.open("rb") as source, _reading_header(path):
         roots = car.read(source).roots
     if not roots:
         raise BadSnapshot(f"{path} is not a snapshot: it has no root", hint="")
@@ -250,7 +265,7 @@ def roots_of(path: Path) -> list[CID]:
 
 def files_of(blocks: Blockstore, root: CID) -> list[SnapshotFile]:
     """Return the files that a snapshot lists, without reading them. Raises BadSnapshot."""
-    return [file for file, *_ in _listed(root, blocks, root)]
+    return [listed.file for listed in _listed_files(root, blocks, root)]
 
 
 def files_on_pages(path: Path | CID, blocks: Blockstore, root: CID) -> list[SnapshotFile]:
@@ -261,7 +276,7 @@ def files_on_pages(path: Path | CID, blocks: Blockstore, root: CID) -> list[Snap
     blocks = _with_one_budget(blocks)
     files: list[SnapshotFile] = []
     for name, directory in _projects_among(_root_entries(path, blocks, root)):
-        with blaming(path, f"the page of {name}"):
+        with reading_part(path, f"the page of {name}"):
             page = _json_page(path, blocks, name, _entries(blocks, directory))
         files += (
             SnapshotFile(name, file.filename, file.sha256 or "", file.size or 0)
@@ -272,8 +287,8 @@ def files_on_pages(path: Path | CID, blocks: Blockstore, root: CID) -> list[Snap
 
 
 @contextlib.contextmanager
-def blaming(path: Path | CID, part: str) -> Iterator[None]:
-    """Raise BadSnapshot, with the name of the part that is being read, for bad content."""
+def reading_part(path: Path | CID, part: str) -> Iterator[None]:
+    """Turn the errors for bad content into BadSnapshot, which names the `part` that is read."""
     try:
         yield
     except NotFound:
@@ -282,16 +297,26 @@ def blaming(path: Path | CID, part: str) -> Iterator[None]:
             hint="copy the file again. If an earlier dpip has made it with --since, it is an update"
             " that does not name its base: import that snapshot first",
         ) from None
-    except (Damaged, Unavailable, Unwritable):
-        raise  # errors of the home
+    except _ERRORS_OF_HOME:
+        raise
     except (IpfsError, UpstreamInvalid) as error:
-        if part == _HEADER:
-            # It may well be the lock file that `dpip snapshot create` was given.
+        raise BadSnapshot(f"{path} is damaged: {part}: {error}") from None
+
+
+@contextlib.contextmanager
+def _reading_header(path: Path) -> Iterator[None]:
+    """Like `reading_part`, but a bad header may also mean that the file is no snapshot at all."""
+    with reading_part(path, "its header"):
+        try:
+            yield
+        except (NotFound, *_ERRORS_OF_HOME):
+            raise
+        except (IpfsError, UpstreamInvalid) as error:
+            # The user may well have named the lock file that `dpip snapshot create` was given.
             raise BadSnapshot(
                 f"{path} is not a snapshot, or its header is damaged: {error}",
                 hint="name the file that `dpip snapshot create -o FILE` has written",
             ) from None
-        raise BadSnapshot(f"{path} is damaged: {part}: {error}") from None
 
 
 def _with_one_budget(blocks: Blockstore) -> BudgetedBlockstore:
@@ -309,34 +334,40 @@ def _with_one_budget(blocks: Blockstore) -> BudgetedBlockstore:
     return BudgetedBlockstore(ObservedBlockstore(blocks, earn_if_new), budget)
 
 
-def _listed(
+def _listed_files(
     path: Path | CID,
     blocks: Blockstore,
     root: CID,
     known: Mapping[str, _KnownProject] | None = None,
-) -> list[Listed]:
-    """Return the files on the pages of an index, which has no others. Errors name `path`."""
+) -> list[_ListedFile]:
+    """Return the files on the pages of an index, and check that it has no other files.
+
+    The pages of the `known` projects are not read again. Errors name `path`.
+    """
     blocks = _with_one_budget(blocks)
     entries = _root_entries(path, blocks, root)
-    listed: list[Listed] = []
+    listed: list[_ListedFile] = []
     for name, directory in _projects_among(entries):
         if known and name in known:
             listed += known[name].listed
         else:
-            listed += _of_project(path, blocks, name, directory)
+            listed += _files_of_project(path, blocks, name, directory)
         _check_count(path, len(listed))
-    files = [file for file, *_ in listed]
-    with blaming(path, "the list of seed packages"):
-        beside = root_files(files, seeds_of(blocks, root), is_confidential=CONFIDENTIAL in entries)
-    _check_names(path, "", entries, {*beside, *(file.project for file in files)})
-    for name in sorted(beside.keys() & entries.keys()):
-        with blaming(path, "a page"):
-            _check_content(path, name, blocks, entries[name], beside[name])
+    files = [entry.file for entry in listed]
+    with reading_part(path, "the list of seed packages"):
+        expected_in_root = root_files(
+            files, seeds_of(blocks, root), is_confidential=CONFIDENTIAL in entries
+        )
+    _check_names(path, "", entries, {*expected_in_root, *(file.project for file in files)})
+    for name in sorted(expected_in_root.keys() & entries.keys()):
+        with reading_part(path, "a page"):
+            _check_content(path, name, blocks, entries[name], expected_in_root[name])
     return listed
 
 
 def _root_entries(path: Path | CID, blocks: Blockstore, root: CID) -> dict[str, CID]:
-    with blaming(path, "the list of projects"):
+    """Return the entries of an index's root directory. Raises BadSnapshot if it is no index."""
+    with reading_part(path, "the list of projects"):
         entries = _entries(blocks, root)
     if PAGE not in entries:
         raise BadSnapshot(f"{path} is not a snapshot", hint="use `dpip ipfs car import` for it")
@@ -344,6 +375,7 @@ def _root_entries(path: Path | CID, blocks: Blockstore, root: CID) -> dict[str, 
 
 
 def _projects_among(entries: dict[str, CID]) -> Iterator[tuple[str, CID]]:
+    """Yield the name and the directory of each project among the entries of a root."""
     for name, directory in entries.items():
         if is_valid_name(name) and normalize(name) == name:
             yield name, directory
@@ -356,7 +388,7 @@ def _check_count(path: Path | CID, files: int) -> None:
 
 
 def _json_page(path: Path | CID, blocks: Blockstore, name: str, entries: dict[str, CID]) -> Project:
-    """Return the page among the entries of a project's directory. Call it inside `blaming`."""
+    """Return the checked JSON page of a project's directory. Call it in `reading_part`."""
     page = decode_json_page(b"".join(unixfs.read(blocks, _entry(entries, JSON_PAGE), 0, MAX_PAGE)))
     if page.status == QUARANTINED:
         # It would block upstream's files too, which the list of files does not show.
@@ -371,32 +403,33 @@ def _json_page(path: Path | CID, blocks: Blockstore, name: str, entries: dict[st
     return page
 
 
-def _of_project(
+def _files_of_project(
     path: Path | CID, blocks: Blockstore, name: str, directory: CID
-) -> Iterator[Listed]:
-    with blaming(path, f"the page of {name}"):
+) -> Iterator[_ListedFile]:
+    """Yield the files of a project, after checking that its directory matches its page."""
+    with reading_part(path, f"the page of {name}"):
         entries = _entries(blocks, directory)
         page, as_html = _json_page(path, blocks, name, entries), _entry(entries, PAGE)
         # By bytes and not by links, because each tool finds other links in odd HTML.
         _check_content(path, f"{name}/{PAGE}", blocks, as_html, encode_html_page(page))
     names = {file.filename for file in page.files}
-    names |= {f"{each}.metadata" for each in names if each.endswith(".whl")}
+    names |= {f"{filename}.metadata" for filename in names if filename.endswith(".whl")}
     _check_names(path, f"{name}/", entries, {PAGE, JSON_PAGE, *names})
     for file in page.files:
-        with blaming(path, file.filename):
+        with reading_part(path, file.filename):
             cid, sha256 = _entry(entries, file.filename), file.sha256 or ""
             listed = SnapshotFile(name, file.filename, sha256, unixfs.size(blocks, cid))
             if (metadata := entries.get(f"{file.filename}.metadata")) is not None:
                 unixfs.size(blocks, metadata)  # fails for a directory, which could hide files
-        yield listed, cid, metadata
+        yield _ListedFile(listed, cid, metadata)
 
 
 def _entries(blocks: Blockstore, cid: CID) -> dict[str, CID]:
     """Return the entries of a directory by name; none for a file."""
     entry = unixfs.load(blocks, cid)
-    links = (
-        [] if entry.is_file else list(islice(unixfs.entries(blocks, entry), MAX_CARRIED_FILES + 1))
-    )
+    if entry.is_file:
+        return {}
+    links = list(islice(unixfs.entries(blocks, entry), MAX_CARRIED_FILES + 1))
     if len(links) > MAX_CARRIED_FILES:
         raise UpstreamInvalid(f"it has more than {MAX_CARRIED_FILES:,} files")
     entries = {link.name: link.cid for link in links}
@@ -413,6 +446,7 @@ def _entry(entries: dict[str, CID], name: str) -> CID:
 
 
 def _check_names(path: Path | CID, folder: str, names: Collection[str], listed: set[str]) -> None:
+    """Raise BadSnapshot if a folder has any of its `names` without a page listing it."""
     if others := set(names) - listed:
         raise _forged(path, f"it has {folder + min(others)[:200]!r}, which no page lists")
 
@@ -420,6 +454,7 @@ def _check_names(path: Path | CID, folder: str, names: Collection[str], listed: 
 def _check_content(
     path: Path | CID, name: str, blocks: Blockstore, cid: CID, expected: bytes
 ) -> None:
+    """Raise BadSnapshot unless a file of the snapshot has exactly the `expected` bytes."""
     if b"".join(unixfs.read(blocks, cid, 0, len(expected) + 1)) != expected:
         raise _forged(path, f"{name} does not match the files that it describes")
 
@@ -432,37 +467,38 @@ def _forged(path: Path | CID, reason: str) -> BadSnapshot:
 
 
 def _unpack_all(path: Path, index: VerifiedIndex, folder: Path, progress: ShowProgress) -> None:
-    everything = [*index.new_public, *index.private]
-    total, done = sum(each.file.size for each in everything), 0
+    """Write the new archives to the scratch folder, and check their hashes and metadata."""
+    new_archives = [*index.new_public, *index.private]
+    total, done = sum(archive.file.size for archive in new_archives), 0
     if total > shutil.disk_usage(folder).free:
         raise DiskFull(f"no space left in {folder.parent} for the {total / 1e6:.1f} MB of {path}")
     blocks = _with_one_budget(index.blocks)
-    for each in everything:
+    for archive in new_archives:
         digest = hashlib.sha256()
-        with blaming(path, each.file.filename), each.path.open("wb") as target:
-            for piece in unixfs.read(blocks, each.cid):
+        with reading_part(path, archive.file.filename), archive.path.open("wb") as target:
+            for piece in unixfs.read(blocks, archive.cid):
                 blocks.budget.earn(len(piece))
                 digest.update(piece)
                 with disk_errors(folder):
                     done += target.write(piece)
                 progress(total, done)
-            if digest.hexdigest() != each.file.sha256:
+            if digest.hexdigest() != archive.file.sha256:
                 raise UpstreamInvalid("its SHA-256 differs from that on its page")
         # Installers take the dependencies from the metadata file, and not from the wheel.
-        if each.metadata is not None:
-            own = read_metadata(each.path, each.file.filename)
-            name = f"{each.file.project}/{each.file.filename}.metadata"
-            with blaming(path, name):
-                _check_content(path, name, blocks, each.metadata, own)
-            blocks.budget.earn(len(own))
+        if archive.metadata is not None:
+            metadata = read_metadata(archive.path, archive.file.filename)
+            name = f"{archive.file.project}/{archive.file.filename}.metadata"
+            with reading_part(path, name):
+                _check_content(path, name, blocks, archive.metadata, metadata)
+            blocks.budget.earn(len(metadata))
 
 
-def _store_archive(archives: Archives, catalog: Catalog, each: VerifiedFile) -> None:
+def _store_archive(archives: Archives, catalog: Catalog, archive: VerifiedFile) -> None:
     """Move a verified archive into the home. Raises DiskFull and HomeNotWritable."""
-    file = each.file
-    if each.path.exists():
-        with disk_errors(each.path):
-            archives.files.put(each.path, file.sha256, file.filename)
+    file = archive.file
+    if archive.path.exists():
+        with disk_errors(archive.path):
+            archives.files.put(archive.path, file.sha256, file.filename)
     record = ArchiveRecord(
         sha256=file.sha256,
         filename=file.filename,
@@ -488,14 +524,14 @@ def store_index(
     new, stored = index.new_public, index.skipped_blocks()
     total, done = sum(verified.file.size for verified in new), 0
     archives.claims.add(verified.file.filename for verified in index.public)
-    for each in new:
+    for verified in new:
         progress(total, done)
-        _store_archive(archives, catalog, each)
-        archive = archives.add(each.file.sha256, split=False)
+        _store_archive(archives, catalog, verified)
+        archive = archives.add(verified.file.sha256, split=False)
         with contextlib.suppress(OtherContent, LimitExceeded):
-            archives.add_alias(archive, each.cid, index.blocks)
-            stored.add(each.cid.multihash)
-        done += each.file.size
+            archives.add_alias(archive, verified.cid, index.blocks)
+            stored.add(verified.cid.multihash)
+        done += verified.file.size
     # The pages, and the leaves of archives that cannot be made from the complete file.
     archives.store.put(walk(index.blocks, index.root, stored))
     archives.pins.add(index.root, pin.name)

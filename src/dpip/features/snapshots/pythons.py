@@ -21,16 +21,25 @@ from dpip.base.http.urls import filename_in, index_root
 from dpip.base.system.programs import find_program
 from dpip.features.prefetch import platforms
 from dpip.features.prefetch.reading.needs import InstallTask, LocalProject
-from dpip.features.prefetch.reading.pythons import in_version_file, minor
+from dpip.features.prefetch.reading.pythons import in_version_file, minor_version
 from dpip.tools.uv import UV
 from dpip.tools.uv_pythons import PythonArchive
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from dpip.resolver.markers.environment import Target
+
 
 TIMEOUT = 120.0
-_LIST = ("python", "list", "--only-downloads", "--all-platforms", "--all-arches", "--all-versions")
+_LIST_ARGUMENTS = (
+    "python",
+    "list",
+    "--only-downloads",
+    "--all-platforms",
+    "--all-arches",
+    "--all-versions",
+)
 _SYSTEMS = {"linux": "linux", "darwin": "macos", "win32": "windows"}
 _ARCHITECTURES = {
     "amd64": "x86_64",
@@ -40,7 +49,7 @@ _ARCHITECTURES = {
     "ppc64le": "powerpc64le",
     "riscv64": "riscv64gc",
 }
-"""uv's names, where they differ from those of `platform_machine`."""
+"""uv's names for architectures, where they differ from those of `platform_machine`."""
 
 
 class PythonNotFound(DpipError):
@@ -66,7 +75,7 @@ class PythonDownloads:
     """A task for each archive. Another version of uv may ask for other archives."""
 
     tasks: list[InstallTask]
-    uv_version: str
+    uv_version: str | None
 
 
 def find_pythons(tasks: Sequence[InstallTask], chosen: Sequence[str]) -> PythonDownloads:
@@ -82,60 +91,79 @@ def find_pythons(tasks: Sequence[InstallTask], chosen: Sequence[str]) -> PythonD
     downloads = cache(lambda version: _downloads(uv, version))
     by_url: dict[str, InstallTask] = {}
     # Requirements on the command line have the Pythons of the projects, if there are any.
-    for task in [task for task in tasks if not task.project.requirement] or tasks:
+    of_projects = [task for task in tasks if not task.project.requirement]
+    for task in of_projects or tasks:
         for version in _versions_for(task, chosen):
             url = _url_for(task, version, downloads(version))
             project = LocalProject(Path("--with-python"))
             by_url[url] = InstallTask(project, task.machines, downloads=(url,))
-    # Such as "uv 0.9.5 (x86_64-unknown-linux-gnu)".
-    return PythonDownloads([*by_url.values()], "".join(_ask(uv, "--version").split()[1:2]))
+    return PythonDownloads([*by_url.values()], _version_of_uv(uv))
 
 
 def _versions_for(task: InstallTask, chosen: Sequence[str]) -> list[str]:
     """Return what to ask uv for: "3.13" means its newest release, unless somebody names one."""
-    named = (*chosen, os.environ.get("UV_PYTHON", ""), in_version_file(task.project.folder))
-    exact = [each for each in named if each != task.python == minor(each)]
+    named = (*chosen, os.environ.get("UV_PYTHON"), in_version_file(task.project.folder))
+    exact = [
+        version
+        for version in named
+        if version and version != task.python and minor_version(version) == task.python
+    ]
     return exact or [task.python]
 
 
 def _url_for(task: InstallTask, version: str, downloads: Sequence[_Download]) -> str:
-    variables, system = task.target.variables, platforms.system_of(task.target)
-    machine = variables["platform_machine"].lower()
-    wanted = (
-        *("cpython", "default", _SYSTEMS.get(variables["sys_platform"])),
-        *(_ARCHITECTURES.get(machine, machine), system.system == "musllinux"),
-    )
+    """Return the URL of the newest download for a task's platform. Raises PythonNotFound."""
     allowed = projects.read(task.project.path).python
-    # uv lists the newest first.
-    preferred = sorted(downloads, key=lambda each: not allowed.includes(each.version))
-    # On ARM, the wheels of Linux need hardware floating point.
-    for x in (each for each in preferred if not each.libc.endswith("eabi")):
-        if (x.implementation, x.variant, x.os, x.arch, x.libc.startswith("musl")) != wanted:
+    # uv lists the newest first. The stable sort puts those that the project allows before the rest.
+    for download in sorted(downloads, key=lambda download: not allowed.includes(download.version)):
+        if not _is_for(download, task.target):
             continue
-        if not (index_root(x.url) and PythonArchive.parse(filename_in(x.url))):
+        if not (index_root(download.url) and PythonArchive.parse(filename_in(download.url))):
             raise PythonNotFound(
-                f"uv gets Python {version} from {x.url}, which is not an"
-                f" `install_only` archive of python-build-standalone on a web server",
+                f"uv gets Python {version} from {download.url}, which is not an"
+                " `install_only` archive of python-build-standalone on a web server",
                 hint="copy that file yourself, and leave out --with-python",
             )
-        return x.url
+        return download.url
     raise PythonNotFound(
-        f"uv has no download of Python {version} for {platforms.platform_name(system)}",
+        f"uv has no download of Python {version} for {platforms.platform_of(task.target)}",
         hint="see `uv python list --all-platforms --all-versions`; a newer uv knows newer Pythons",
     )
 
 
+def _is_for(download: _Download, target: Target) -> bool:
+    """Return whether a download is the usual CPython for the platform of a target."""
+    if download.implementation != "cpython" or download.variant != "default":
+        return False
+    if download.libc.endswith("eabi"):
+        return False  # On ARM, the wheels of Linux need hardware floating point ("eabihf").
+    machine = target.variables["platform_machine"].lower()
+    has_musl = platforms.system_of(target).system == "musllinux"
+    return (
+        download.os == _SYSTEMS.get(target.variables["sys_platform"])
+        and download.arch == _ARCHITECTURES.get(machine, machine)
+        and download.libc.startswith("musl") == has_musl
+    )
+
+
+def _version_of_uv(uv: str) -> str | None:
+    # It prints a line such as "uv 0.9.5 (x86_64-unknown-linux-gnu)".
+    words = _run_uv(uv, "--version").split()
+    return words[1] if len(words) > 1 else None
+
+
 def _downloads(uv: str, version: str) -> list[_Download]:
+    """Return the archives of a version of Python that uv offers, for all platforms."""
     # The project's settings may name a mirror. They may also name any folder as uv's cache.
     project = ("--directory", str(Path.cwd()), "--no-cache")
-    printed = _ask(uv, *_LIST, *project, "--output-format", "json", version)
+    printed = _run_uv(uv, *_LIST_ARGUMENTS, *project, "--output-format", "json", version)
     try:
         return msgspec.json.decode(printed, type=list[_Download])
     except msgspec.DecodeError as error:
         raise PythonNotFound(f"dpip cannot read the output of `uv python list`: {error}") from None
 
 
-def _ask(uv: str, *arguments: str) -> str:
+def _run_uv(uv: str, *arguments: str) -> str:
     """Return what uv prints. Raises PythonNotFound."""
     # Whether uv may download a Python for this machine says nothing about the closed one.
     environ = {**os.environ, "UV_PYTHON_DOWNLOADS": "manual"}

@@ -20,7 +20,7 @@ from dpip.features.published import kubo
 from dpip.features.published.commands import following
 from dpip.features.published.indexes import Subscription
 from dpip.features.servers import pin_commands
-from dpip.features.snapshots.common import is_file, named_snapshot
+from dpip.features.snapshots.arguments import is_file, named_snapshot
 from dpip.features.snapshots.snapshot import PIN
 from dpip.features.snapshots.updates import pin_of_file
 from dpip.ipfs import CID
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from dpip.store.catalog.catalog import Catalog
 
 _PRIVATE_FILES = "private files of "
-"""How the keys of the catalog's marks begin that list the private files of an import."""
+"""The prefix of the catalog's marks that list the private files of an import. It is stored."""
 
 
 def remove_snapshot(config: Settings, args: argparse.Namespace) -> None:
@@ -63,7 +63,7 @@ def imported_files(config: Settings) -> list[ContentPin]:
 
 
 def _named_pin(argument: str, imports: Sequence[ContentPin]) -> ContentPin:
-    """Return the pin for a file, its CID, or that of its private packages. It need not exist."""
+    """Return the pin that an argument names: a file, or either of its CIDs. It may not exist."""
     root = CID.parse(named_snapshot(argument).root)
     if is_file(argument):
         with with_file_errors():
@@ -88,20 +88,25 @@ def _unpin(config: Settings, pins: Collection[ContentPin]) -> bool:
 
 
 def _give_up_root(config: Settings, last: ContentPin) -> bool:
-    """Stop following and keeping the public packages; return whether the home had them."""
-    gone = Subscription("", root=str(last.cid))
-    was_used = any(map(gone.is_same, following.followed(config)))
+    """Stop following and keeping the public packages; return whether the home had them.
+
+    `last` is the only pin of an import that their root still has.
+    """
+    subscription = Subscription("", root=str(last.cid))
+    was_used = any(map(subscription.is_same, following.followed(config)))
     if was_used:
-        following.unfollow(config, gone)
+        following.unfollow(config, subscription)
     # An import that was interrupted, or a restored database, has the pin without the setting.
     was_kept = _unpin(config, [ContentPin(last.cid, PIN), last])
     if was_kept:
-        kubo.update_daemon(config, f"the snapshot {gone.root} is removed from this node")
+        kubo.update_daemon(config, f"the snapshot {subscription.root} is removed from this node")
     if not (was_used or was_kept):
-        sys.stderr.write(f"warning: no snapshot {gone.root} here: see `dpip snapshot list`\n")
+        sys.stderr.write(
+            f"warning: no snapshot {subscription.root} here: see `dpip snapshot list`\n"
+        )
         return False
     with Databases(config.home) as databases:
-        note_removal(databases.catalog, gone.root)
+        note_removal(databases.catalog, subscription.root)
     print_summary(
         "Removed the snapshot. Its packages stay in the cache; `dpip store gc --cache` empties"
         " that, except for the files of the last hour"
@@ -110,6 +115,7 @@ def _give_up_root(config: Settings, last: ContentPin) -> bool:
 
 
 def _mention_others(named: ContentPin, others: Sequence[ContentPin], *, is_removed: bool) -> None:
+    """Say what it means that `others` have the same public packages as the `named` pin."""
     if is_removed:
         print_summary(
             "Removed the snapshot. Its public packages stay in use, because another snapshot has"
@@ -128,12 +134,13 @@ def _mention_others(named: ContentPin, others: Sequence[ContentPin], *, is_remov
 def _mention_private(config: Settings, removed: ContentPin) -> None:
     """Say that private packages stay, and name those that no snapshot in use has."""
     with Databases(config.home) as databases:
-        left = PrivatePackages(databases.state).uploaded_by(SNAPSHOT_UPLOADER)
+        imported = PrivatePackages(databases.state).uploaded_by(SNAPSHOT_UPLOADER)
         databases.catalog.delete_mark(_PRIVATE_FILES + removed.name).result()
         needed = _private_files_in_use(config, databases.catalog, removed)
-    if left and needed is None:
-        sys.stderr.write("note: all private packages stay; another snapshot may need them\n")
-    elif unneeded := [filename for filename in left if filename not in (needed or ())]:
+    if needed is None:
+        if imported:
+            sys.stderr.write("note: all private packages stay; another snapshot may need them\n")
+    elif unneeded := [filename for filename in imported if filename not in needed]:
         sys.stderr.write(
             f"note: private packages that no snapshot in use has stay: {short_list(unneeded)}\n"
             "hint: remove one with `dpip private delete FILE`\n"
@@ -149,11 +156,12 @@ def _private_files_in_use(
     config: Settings, catalog: Catalog, removed: ContentPin
 ) -> set[str] | None:
     """Return the private files of all snapshots in use; None if those of one are not recorded."""
-    imports, needed = imported_files(config), set[str]()
-    followed = {subscription.root for subscription in following.followed(config)}
-    # `config` is from before the removal.
-    if not set(filter(None, followed)) <= {str(pin.cid) for pin in (*imports, removed)}:
-        return None
+    imports = imported_files(config)
+    followed = {index.root for index in following.followed(config) if index.root}
+    # `config` is from before the removal, so it may still follow the removed snapshot.
+    if not followed <= {str(pin.cid) for pin in (*imports, removed)}:
+        return None  # A snapshot is used by its CID, or was imported by an earlier dpip.
+    needed: set[str] = set()
     for pin in imports:
         if (filenames := catalog.get_mark(_PRIVATE_FILES + pin.name)) is None:
             return None

@@ -18,22 +18,21 @@ from dpip.cache.files.restricted_files import PrivateFiles
 from dpip.cli.output import Progress, Table, print_result
 from dpip.cli.text import printable
 from dpip.features.published.following import reading
+from dpip.features.snapshots.arguments import is_file, named_snapshot
 from dpip.features.snapshots.checks import SnapshotComparison, compare_with_index
-from dpip.features.snapshots.common import (
-    coverage_of,
-    is_file,
-    mention_pythons,
-    mention_repositories,
-    named_snapshot,
-    print_coverage,
-    summary_of,
-)
 from dpip.features.snapshots.importing import (
     BadSnapshot,
     MissingBlocks,
     NamedBase,
     files_of,
     verified,
+)
+from dpip.features.snapshots.summaries import (
+    coverage_of,
+    mention_pythons,
+    mention_repositories,
+    print_coverage,
+    summary_of,
 )
 from dpip.features.snapshots.updates import SnapshotListing, base_of, check_blocks, read_update
 from dpip.ipfs import CID
@@ -91,7 +90,7 @@ def show_snapshot(config: Settings, args: argparse.Namespace) -> None:
         if snapshot.private_root is not None:
             sys.stderr.write(f"Its private packages have the CID {snapshot.private_root}\n")
     if base is not None:
-        # Also with --quiet: the list means nothing without it.
+        # Also with --quiet, because the list of changes means nothing without the base.
         sys.stderr.write(f"The file is an update, and its base is the snapshot {base.root}\n")
         if base.private_root is not None:
             sys.stderr.write(f"The private packages of the base have the CID {base.private_root}\n")
@@ -132,7 +131,10 @@ def _check_file(
 def verified_file(
     path: Path, archives: Archives, databases: Databases, *, quiet: bool, trusts_base: bool = False
 ) -> Iterator[VerifiedIndex]:
-    """Verify the file of a snapshot, and show the progress. See `verified`."""
+    """Verify the file of a snapshot like `importing.verified`, and show the progress.
+
+    With `trusts_base`, what an update shares with an imported base is not unpacked again.
+    """
     private_files = PrivateFiles.of(databases, archives)
     with with_file_errors(), Progress("verifying", unit="B", quiet=quiet) as progress:
         try:
@@ -162,16 +164,17 @@ def compare_and_warn(
     """Compare files with the index, and warn of those that it does not have, even if `quiet`."""
     with Databases(config.home) as databases:
         comparison = asyncio.run(compare_with_index(config, databases, public))
-    # All of them, or a forged file could hide behind ten harmless ones.
+    # The list is never shortened, or a forged file could hide behind ten harmless ones.
     for filename, reason in sorted(comparison.not_on_index.items()):
         sys.stderr.write(f"warning: {printable(filename)}: {reason}\n")
     if comparison.not_on_index:
         sys.stderr.write("hint: install such files only if you trust the maker of the snapshot\n")
-    for reason, count in () if quiet else Counter(comparison.not_compared.values()).items():
-        sys.stderr.write(
-            f"note: {counted(count, 'file')} could not be compared with the index:"
-            f" {printable(reason)}\n"
-        )
+    if not quiet:
+        for reason, count in Counter(comparison.not_compared.values()).items():
+            sys.stderr.write(
+                f"note: {counted(count, 'file')} could not be compared with the index:"
+                f" {printable(reason)}\n"
+            )
     return comparison
 
 
@@ -191,11 +194,17 @@ def _cids_as_json(snapshot: SnapshotListing) -> dict[str, object]:
 
 
 def _as_json(file: SnapshotFile, is_private: bool) -> dict[str, object]:
-    facts = {key: getattr(file, key) for key in ("project", "filename", "sha256", "size")}
-    return facts | {"private": is_private}
+    return {
+        "project": file.project,
+        "filename": file.filename,
+        "sha256": file.sha256,
+        "size": file.size,
+        "private": is_private,
+    }
 
 
 def _cells(file: SnapshotFile, is_private: bool) -> tuple[str, str, str]:
+    """Return the row of a file in the table: its name, its size, and whether it is private."""
     name = file.filename
     if not is_distribution_of(name, file.project):
         # The name hides the project, which may become a private one.

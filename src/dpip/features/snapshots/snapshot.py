@@ -41,9 +41,10 @@ if TYPE_CHECKING:
     from dpip.ipfs.disk import Archives
 
     ShowProgress = Callable[[int, int], object]
-    """Gets the total and the finished part, in bytes."""
+    """Is called with the total and the finished part, in bytes."""
 
 PIN = "snapshot"
+"""The name of the pin that keeps a snapshot which was made on this node."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -67,7 +68,7 @@ class Snapshot:
 
     @property
     def roots(self) -> list[CID]:
-        """The roots of its CAR file."""
+        """The roots of the snapshot's CAR file."""
         return [self.root] if self.private_root is None else [self.root, self.private_root]
 
 
@@ -93,12 +94,13 @@ def make_snapshot(
         archives.add(file.sha256, split=False)
         done += file.size
     buffered, memory = BufferedBlockstore(archives.store), MemoryBlockstore()
-    root = _write_index(
-        buffered, archives, public, root_files(public, seeds, is_confidential=is_confidential)
-    )
+    in_root = root_files(public, seeds, is_confidential=is_confidential)
+    root = _write_index(buffered, archives, public, in_root)
     buffered.flush()
     archives.pins.add(root, PIN)
-    private_root = _write_index(memory, archives, private, root_files(private)) if private else None
+    private_root = None
+    if private:
+        private_root = _write_index(memory, archives, private, root_files(private))
     return Snapshot(root, private_root, FailoverBlockstore([ArchiveBlockstore(archives), memory]))
 
 
@@ -106,16 +108,19 @@ def _write_index(
     store: WritableBlockstore,
     archives: Archives,
     files: Collection[SnapshotFile],
-    beside: Mapping[str, bytes],
+    in_root: Mapping[str, bytes],
 ) -> CID:
+    """Write the pages for some files, and the files `in_root`; return the root's CID."""
     directory = Directory(store)
     for name, of_project in groupby(sorted(files), lambda file: file.project):
-        listed, stored = zip(*(_listed(archives, file) for file in of_project), strict=True)
-        page = Project(name, listed, versions_of(listed))
-        by_name = {file.filename: each for file, each in zip(listed, stored, strict=True)}
-        link = tree.write_project(store, page, by_name)
+        entries, published = [], {}
+        for file in of_project:
+            entry, published[file.filename] = _page_entry(archives, file)
+            entries.append(entry)
+        page = Project(name, tuple(entries), versions_of(entries))
+        link = tree.write_project(store, page, published)
         directory.set(name, link.cid, link.tsize)
-    for name, content in beside.items():
+    for name, content in in_root.items():
         tree.add_file(directory, store, name, content)
     return directory.write().cid
 
@@ -123,16 +128,16 @@ def _write_index(
 def root_files(
     files: Collection[SnapshotFile], seeds: Collection[str] = (), *, is_confidential: bool = False
 ) -> dict[str, bytes]:
-    """Return what lies beside the directories of the projects, by name."""
+    """Return the files that lie beside the directories of the projects: bytes by name."""
     projects = sorted({file.project for file in files})
     names = tree.encode_names(projects)
     lines = (f"{file.sha256}  {file.project}/{file.filename}\n" for file in sorted(files))
-    beside = {tree.PAGE: tree.HEAD + names + tree.TAIL, FILE_LIST: "".join(lines).encode()}
-    if listed := "".join(f"{name}\n" for name in projects if name in seeds):
-        beside[SEED_LIST] = listed.encode()
+    contents = {tree.PAGE: tree.HEAD + names + tree.TAIL, FILE_LIST: "".join(lines).encode()}
+    if seed_list := "".join(f"{name}\n" for name in projects if name in seeds):
+        contents[SEED_LIST] = seed_list.encode()
     if is_confidential:
-        beside[tree.CONFIDENTIAL] = tree.CONFIDENTIAL_TEXT
-    return beside
+        contents[tree.CONFIDENTIAL] = tree.CONFIDENTIAL_TEXT
+    return contents
 
 
 def seeds_of(store: Blockstore, root: CID) -> list[str]:
@@ -144,12 +149,15 @@ def seeds_of(store: Blockstore, root: CID) -> list[str]:
     return b"".join(unixfs.read(store, cid, 0, MAX_SEED_LIST)).decode("ascii", "replace").split()
 
 
-def _listed(archives: Archives, file: SnapshotFile) -> tuple[File, tree.PublishedFile]:
+def _page_entry(archives: Archives, file: SnapshotFile) -> tuple[File, tree.PublishedFile]:
     """Return the entry of a file on its page, and what is stored beside the page."""
     archive = archives.add(file.sha256, split=False)
     with archives.open(file.sha256).as_file() as path:
         metadata = read_metadata(path, file.filename)
-    beside = metadata if metadata and file.filename.endswith(".whl") else None
+    metadata_file, metadata_hash = None, None
+    if metadata and file.filename.endswith(".whl"):
+        metadata_file = metadata
+        metadata_hash = {"sha256": hashlib.sha256(metadata).hexdigest()}
     entry = File(
         file.filename,
         file.filename,
@@ -157,11 +165,11 @@ def _listed(archives: Archives, file: SnapshotFile) -> tuple[File, tree.Publishe
         requires_python=requires_python(metadata),
         size=archive.size,
         upload_time=file.upload_time,
-        core_metadata=None if beside is None else {"sha256": hashlib.sha256(beside).hexdigest()},
+        core_metadata=metadata_hash,
     )
     # In this layout, `--since` can leave out the members that an earlier snapshot has.
     cid = archives.member_cid(archive)
-    return entry, tree.PublishedFile(cid, tsize(archives, archive, cid), beside)
+    return entry, tree.PublishedFile(cid, tsize(archives, archive, cid), metadata_file)
 
 
 def cids_below(store: Blockstore, root: CID, known: Collection[bytes] = ()) -> Iterator[CID]:
@@ -171,11 +179,14 @@ def cids_below(store: Blockstore, root: CID, known: Collection[bytes] = ()) -> I
     """
     seen, stack = set(known), [root]
     while stack:
-        if (cid := stack.pop()).multihash not in seen:
-            seen.add(cid.multihash)
-            yield cid
+        cid = stack.pop()
+        if cid.multihash in seen:
+            continue
+        seen.add(cid.multihash)
+        yield cid
+        if cid.codec != RAW:
             with contextlib.suppress(NotFound):
-                stack += () if cid.codec == RAW else unixfs.children(cid, unixfs.get(store, cid))
+                stack += unixfs.children(cid, unixfs.get(store, cid))
 
 
 def write_car(

@@ -36,15 +36,16 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class StoredSnapshots:
-    """The `SnapshotFiles` of a home. `files_of` returns the files that they have of a project."""
+    """The snapshots that a home uses, as the `SnapshotFiles` that prefetch reads."""
 
     files_of: Callable[[str], Sequence[File]]
+    """Returns the files that the snapshots have of a project."""
     is_mirror: bool
     has_other_indexes: bool
     """Whether the home also follows indexes by name, whose files are not known here."""
     has_any: bool = True
     for_other_hosts: StoredSnapshots | None = None
-    """Those that stand in for other hosts too, which a mirror from a file does not."""
+    """The snapshots that also stand in for other hosts. An imported mirror does not."""
 
     def offline_page(self, page: Project, catalog: Catalog) -> Project:
         """Return a stored page with the files that `SnapshotPages` adds to it during an outage."""
@@ -54,7 +55,8 @@ class StoredSnapshots:
         listed = [file.filename for file in page.files]
         page = rules.with_added(page, rules.of_other_releases(page.name, files, listed))
         if self.is_mirror:
-            return page  # as in `SnapshotFilter`: its rules may be why a file is not on the page
+            # As in `SnapshotFilter`: the mirror's rules may be why a file is not on the page.
+            return page
         stored = catalog.stored_keys({file.sha256 for file in page.files if file.sha256})
         added = rules.for_request(page, files, with_local=True, stored_in_outage=stored)
         return rules.with_added(page, added)
@@ -64,12 +66,13 @@ class StoredSnapshots:
 def open_snapshots(settings: Settings) -> Iterator[StoredSnapshots]:
     """Yield the snapshots that a home uses, which may be none."""
     settings = settings_in_force(settings)
-    snapshots = [each for each in map(Subscription.parse, settings.followed_indexes) if each.root]
-    has_others = len(snapshots) < len(settings.followed_indexes)
+    followed = [Subscription.parse(text) for text in settings.followed_indexes]
+    snapshots = [index for index in followed if index.root]
+    has_other_indexes = len(snapshots) < len(followed)
     snapshots += [Subscription("", root=root) for root in team_snapshots(settings)]
     if not snapshots:
         yield StoredSnapshots(
-            lambda _: (), is_mirror=False, has_other_indexes=has_others, has_any=False
+            lambda _: (), is_mirror=False, has_other_indexes=has_other_indexes, has_any=False
         )
         return
     with ipfs_content.opened(settings) as blocks, Databases(settings.home) as databases:
@@ -83,8 +86,10 @@ def open_snapshots(settings: Settings) -> Iterator[StoredSnapshots]:
                 return list(uploads.files)
             if source == TEAM and (of_team := databases.catalog.project(name)):
                 return list(of_team.files)
+            if source != DEFAULT_SOURCE:
+                return []
             files: list[File] = []
-            for snapshot in snapshots if source == DEFAULT_SOURCE else ():
+            for snapshot in snapshots:
                 # The snapshot may lack the project, or the home this part of the snapshot.
                 with suppress(IpfsError, UpstreamInvalid):
                     root = CID.parse(snapshot.root)
@@ -99,13 +104,14 @@ def open_snapshots(settings: Settings) -> Iterator[StoredSnapshots]:
         def among(chosen: Sequence[Subscription]) -> StoredSnapshots:
             is_mirror = databases.home.mirror_config.is_file()
             read = cache(partial(files_of, chosen))
-            return StoredSnapshots(read, is_mirror, has_others, has_any=bool(chosen))
+            return StoredSnapshots(read, is_mirror, has_other_indexes, has_any=bool(chosen))
 
-        fallbacks = [each for each in snapshots if _may_be_snapshot(blocks, each)]
+        fallbacks = [snapshot for snapshot in snapshots if _may_be_snapshot(blocks, snapshot)]
         yield replace(among(snapshots), for_other_hosts=among(fallbacks))
 
 
 def _may_be_snapshot(blocks: Blockstore, followed: Subscription) -> bool:
+    """Return whether a followed CID may be a snapshot, and not another published index."""
     with suppress(IpfsError):
         return is_snapshot(blocks, CID.parse(followed.root))
     return True  # Of a snapshot that is used by its CID, the home may have nothing yet.

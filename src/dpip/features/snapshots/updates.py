@@ -22,9 +22,9 @@ import msgspec
 from dpip.features.snapshots.importing import (
     BadSnapshot,
     MissingBlocks,
-    blaming,
     file_blocks,
     files_on_pages,
+    reading_part,
     roots_of,
 )
 from dpip.features.snapshots.snapshot import cids_below, write_car
@@ -50,13 +50,13 @@ class _LastBlock(msgspec.Struct):
 
 
 @dataclass(frozen=True, slots=True)
-class Base:
-    """What writing an update needs of the earlier snapshot."""
+class UpdateBase:
+    """The earlier snapshot, as far as it is needed for writing an update."""
 
     outlines: dict[CID, list[Block]]
-    """By root: the public one, and that of the private packages if they are known."""
+    """The outline of each root: the public one, and the private one if it is known."""
     known: set[bytes]
-    """The multihashes of blocks that a machine with its public packages has."""
+    """The multihashes of the blocks that a machine has after importing the base."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +74,7 @@ class SnapshotListing:
         return public + [(file, True) for file in sorted(self.private)]
 
     def rows_not_in(self, other: SnapshotListing) -> list[tuple[SnapshotFile, bool]]:
-        """Return those of `rows` that another snapshot lacks."""
+        """Return the `rows` of this snapshot that another one lacks."""
         others = set(other.rows())
         return [row for row in self.rows() if row not in others]
 
@@ -87,11 +87,11 @@ class Update:
     base: SnapshotListing
 
 
-def base_in_file(path: Path, stored: Blockstore) -> Base:
+def base_in_file(path: Path, stored: Blockstore) -> UpdateBase:
     """Return the snapshot in a file as a base. Raises BadSnapshot and OSError.
 
-    The `stored` blocks are needed only for an update that has no outline. For any other, they may
-    show more of what the closed machine has, which makes the next update smaller.
+    The `stored` blocks are needed only if the file is an update without an outline. Otherwise they
+    may show more of what the closed machine has, which makes the next update smaller.
     """
     with path.open("rb") as source:
         blocks = file_blocks(path, source, stored)
@@ -105,7 +105,7 @@ def base_in_file(path: Path, stored: Blockstore) -> Base:
             ) from None
 
 
-def base_in_store(root: CID, stored: Blockstore) -> Base:
+def base_in_store(root: CID, stored: Blockstore) -> UpdateBase:
     """Return the public packages of a stored snapshot as a base. Raises NotInStore."""
     try:
         return _read_base(root, stored, [root])
@@ -116,21 +116,24 @@ def base_in_store(root: CID, stored: Blockstore) -> Base:
         ) from None
 
 
-def _read_base(name: Path | CID, blocks: Blockstore, roots: Sequence[CID]) -> Base:
+def _read_base(name: Path | CID, blocks: Blockstore, roots: Sequence[CID]) -> UpdateBase:
     outlines = {root: _outline(name, blocks, root) for root in roots}
-    with blaming(name, "a package"):
-        return Base(outlines, {cid.multihash for cid in cids_below(blocks, roots[0])})
+    with reading_part(name, "a package"):
+        return UpdateBase(outlines, {cid.multihash for cid in cids_below(blocks, roots[0])})
 
 
 def _outline(name: Path | CID, blocks: Blockstore, root: CID) -> list[Block]:
+    """Return the blocks that list the files of a snapshot: its directories and JSON pages."""
     read: list[Block] = []
     files_on_pages(name, ObservedBlockstore(blocks, read.append), root)
     return read
 
 
-def write_update(snapshot: Snapshot, base: Base, file: BinaryIO, progress: ShowProgress) -> int:
+def write_update(
+    snapshot: Snapshot, base: UpdateBase, file: BinaryIO, progress: ShowProgress
+) -> int:
     """Write a snapshot without the blocks of its base; return the number of bytes written."""
-    # A file without private packages is not kept secret, so it must not have their names either.
+    # A file without private packages is not kept secret, so it must not name those of its base.
     base_roots = list(base.outlines)[: len(snapshot.roots)]
     outlines = [_outline(root, snapshot.blocks, root) for root in snapshot.roots]
     outlines += [base.outlines[root] for root in base_roots]
@@ -141,7 +144,7 @@ def write_update(snapshot: Snapshot, base: Base, file: BinaryIO, progress: ShowP
 
 
 def read_update(path: Path) -> Update | None:
-    """Return what a file says of itself; None if it names no base. Raises BadSnapshot, OSError."""
+    """Return the listings in an update; None for any other file. Raises BadSnapshot, OSError."""
     with path.open("rb") as source:
         blocks = file_blocks(path, source, MemoryBlockstore())
         if not (base_roots := _named_base(path, blocks)):
@@ -152,13 +155,15 @@ def read_update(path: Path) -> Update | None:
 def base_of(path: Path) -> CID | None:
     """Return the public root that a file names as its base, if any. Raises BadSnapshot, OSError."""
     with path.open("rb") as source:
-        return next(iter(_named_base(path, file_blocks(path, source, MemoryBlockstore()))), None)
+        base_roots = _named_base(path, file_blocks(path, source, MemoryBlockstore()))
+    return base_roots[0] if base_roots else None
 
 
 def _named_base(path: Path, blocks: car.FileBlockstore) -> list[CID]:
+    """Return the roots that the last block of a file names; none if the file is no update."""
     if blocks.last is None or blocks.last.codec != _JSON:
         return []
-    with blaming(path, "the name of its base"):
+    with reading_part(path, "the name of its base"):
         try:
             named = msgspec.json.decode(blocks.get(blocks.last), type=_LastBlock).base
         except (msgspec.DecodeError, ValueError, RecursionError):
@@ -170,9 +175,10 @@ def _named_base(path: Path, blocks: car.FileBlockstore) -> list[CID]:
 
 def pin_of_file(path: Path) -> ContentPin:
     """Return the pin that keeps the snapshot of a file in use. Raises BadSnapshot and OSError."""
-    root, *private = (root.to_v1() for root in roots_of(path))
+    roots = roots_of(path)
+    private_root = roots[1] if len(roots) > 1 else None
     update = read_update(path)
-    return import_pin(root, next(iter(private), None), update.base.root if update else None)
+    return import_pin(roots[0], private_root, update.base.root if update else None)
 
 
 def _listing(path: Path, blocks: Blockstore, roots: Sequence[CID]) -> SnapshotListing:
@@ -186,6 +192,6 @@ def _listing(path: Path, blocks: Blockstore, roots: Sequence[CID]) -> SnapshotLi
 
 def check_blocks(path: Path) -> None:
     """Check each block of a file against its CID. Raises BadSnapshot and OSError."""
-    with path.open("rb") as source, blaming(path, "a block"):
+    with path.open("rb") as source, reading_part(path, "a block"):
         for _ in car.read(source):
             pass

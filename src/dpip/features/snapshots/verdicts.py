@@ -37,13 +37,15 @@ class IncompleteSnapshot(DpipError):
 
 
 def refuse_if_incomplete(
-    installs: Sequence[TaskResult], *, has_store_failed: bool, mirror_hint: str = ""
+    installs: Sequence[TaskResult], *, has_store_failed: bool, mirror_hint: str | None = None
 ) -> None:
     """Raise IncompleteSnapshot, unless only some of the found files have hidden dependencies.
 
     A search also finds files that nobody installs, such as a setup.py beside the requirements.
     """
-    has_read_any = any(each.has_known_dependencies and not each.task.downloads for each in installs)
+    has_read_any = any(
+        install.has_known_dependencies and not install.task.downloads for install in installs
+    )
     problems = []
     for task, _, verdict in installs:
         for concern in verdict.problems:
@@ -53,24 +55,26 @@ def refuse_if_incomplete(
     if not problems:
         _refuse_wrong_releases(installs)
         return
-    hints = list(_other_pythons(installs))
+    hints = list(_advice_about_other_pythons(installs))
     if has_store_failed:
         hints.append("see `dpip doctor`")
     elif mirror_hint:
         hints.append(mirror_hint)
     elif all(task.downloads for task, _ in problems):
         hints.append("without --with-python, the snapshot contains only the packages")
-    elif any(not x.remedy and x not in task.needs.concerns for task, x in problems):
-        # That would not help with an error in a file.
+    elif any(
+        not concern.remedy and concern not in task.needs.concerns for task, concern in problems
+    ):
+        # `needs.concerns` are errors in the project's files, with which --exclude would not help.
         hints.append("--exclude NAME makes the snapshot without that package")
     hints += _hints_about_builds(problems)
     if others := _files_without_problems(installs, problems):
         hints.append(f"to leave those files out, name only the others as arguments: {others}")
-    message = f"nothing was written, because something is missing:{_listed(problems)}"
+    message = f"nothing was written, because something is missing:{_as_indented_list(problems)}"
     raise IncompleteSnapshot(message, hint="; ".join(hints))
 
 
-def _other_pythons(installs: Sequence[TaskResult]) -> Iterator[str]:
+def _advice_about_other_pythons(installs: Sequence[TaskResult]) -> Iterator[str]:
     """Yield the advice for each lock file that has its wheels only for another Python."""
     for results in by_file_and_python(installs):
         if better := better_python(results):
@@ -79,6 +83,7 @@ def _other_pythons(installs: Sequence[TaskResult]) -> Iterator[str]:
 
 
 def _refuse_wrong_releases(installs: Sequence[TaskResult]) -> None:
+    """Raise IncompleteSnapshot if the closed machine may take a yanked or foreign release."""
     wrong = [
         (task, concern)
         for task, _, verdict in installs
@@ -87,12 +92,14 @@ def _refuse_wrong_releases(installs: Sequence[TaskResult]) -> None:
     ]
     if wrong:
         raise IncompleteSnapshot(
-            f"nothing was written, because an install may get a wrong release:{_listed(wrong)}",
+            "nothing was written, because an install may get a wrong release:"
+            + _as_indented_list(wrong),
             hint="do what is said there, and run this command again",
         )
 
 
 def _hints_about_builds(problems: Sequence[tuple[InstallTask, Concern]]) -> list[str]:
+    """Return the advice for the problems that `dpip prefetch --build` can solve."""
     hints = []
     for task, concern in problems:
         if not concern.needs_build:
@@ -112,18 +119,19 @@ def _hints_about_builds(problems: Sequence[tuple[InstallTask, Concern]]) -> list
 
 def _files_without_problems(
     installs: Sequence[TaskResult], problems: Sequence[tuple[InstallTask, Concern]]
-) -> str:
-    """Return their paths as arguments; "" if leaving files out would not help."""
+) -> str | None:
+    """Return the files that have no problem, as arguments; None if naming them would not help."""
     if not all(_is_of_file(task) for task, _ in problems):
-        return ""
+        return None
     failed = {task.project for task, _ in problems}
-    read = [each.task for each in installs if each.has_known_dependencies]
-    projects = dict.fromkeys(task.project for task in read if _is_of_file(task))
-    quoted = [shlex.quote(str(each.path)) for each in projects if each not in failed]
-    return printable(" ".join(shortened(quoted)))
+    tasks = [install.task for install in installs if install.has_known_dependencies]
+    projects = dict.fromkeys(task.project for task in tasks if _is_of_file(task))
+    quoted = [shlex.quote(str(project.path)) for project in projects if project not in failed]
+    return printable(" ".join(shortened(quoted))) if quoted else None
 
 
 def _is_of_file(task: InstallTask) -> bool:
+    """Return whether a task is for a file, and not for `--with`, recordings or a Python."""
     return not (task.project.is_additions or task.project.requirement or task.downloads)
 
 
@@ -142,45 +150,48 @@ def warnings(installs: Sequence[TaskResult], request: PrefetchRequest) -> Iterat
                 doubts.append((task, replace(concern, remedy=remedy)))
             elif concern.kind is not ConcernKind.UNBUILT:
                 doubts.append((task, concern))
-    # These are about a file that the snapshot has, and must not be lost in a shortened list.
+    # Risks are about a file that the snapshot has, and must not be lost in a shortened list.
     for concern in dict.fromkeys(risks):
         yield printable(f"warning: {concern}")
     if hidden:
-        yield f"warning: packages are missing, because dpip cannot read these:{_listed(hidden)}"
+        listed = _as_indented_list(hidden)
+        yield f"warning: packages are missing, because dpip cannot read these:{listed}"
         yield "hint: if such a file is only an example or a test, name the files that you need"
     if doubts:
-        yield f"warning: an install may need more than the snapshot has:{_listed(doubts)}"
+        yield f"warning: an install may need more than the snapshot has:{_as_indented_list(doubts)}"
     if names := unbuilt_packages(installs):
         listed = printable(short_list(names))
         yield f"warning: unknown until built, because a build may need more packages: {listed}"
-    for advice in (*_other_pythons(installs), *_how_to_find_out(installs, request)):
+    for advice in (*_advice_about_other_pythons(installs), *_how_to_find_out(installs, request)):
         yield f"hint: {printable(advice)}"
 
 
 def unbuilt_packages(installs: Iterable[TaskResult]) -> list[str]:
     """Return the names of the packages of which only a build can show all that they need."""
     names = set[str]()
-    for each in installs:
-        if each.has_known_dependencies:
-            names.update(concern.package for concern in each.verdict.of_kind(ConcernKind.UNBUILT))
+    for install in installs:
+        if install.has_known_dependencies:
+            concerns = install.verdict.of_kind(ConcernKind.UNBUILT)
+            names.update(concern.package for concern in concerns if concern.package)
     return sorted(names)
 
 
 def _how_to_find_out(installs: Sequence[TaskResult], request: PrefetchRequest) -> Iterator[str]:
-    unbuilt = [each for each in installs if unbuilt_packages([each])]
-    in_doubt = [each for each in installs if _needs_trial(each)]
-    if tasks := [each.task for each in in_doubt if _can_be_tried(each.task)]:
+    """Yield the commands that settle the doubts: a trial install, or a recorded command."""
+    unbuilt = [install for install in installs if unbuilt_packages([install])]
+    in_doubt = [install for install in installs if _needs_trial(install)]
+    if tasks := [install.task for install in in_doubt if _can_be_tried(install.task)]:
         yield _advice_to_build(tasks, _places_of(tasks, installs, request), request)
-    if others := [each for each in unbuilt if not _can_be_tried(each.task)]:
+    if others := [install for install in unbuilt if not _can_be_tried(install.task)]:
         yield _advice_to_record(others)
 
 
 def _needs_trial(install: TaskResult) -> bool:
-    """Return whether it has a doubt that `--build` ends, and that has no advice of its own."""
+    """Return whether an install has a doubt that `--build` ends, and no other advice for it."""
     if unbuilt_packages([install]):
         return True
     doubts = install.verdict.of_kind(ConcernKind.UNCERTAIN)
-    return install.has_known_dependencies and any(not each.remedy for each in doubts)
+    return install.has_known_dependencies and any(not doubt.remedy for doubt in doubts)
 
 
 def _places_of(
@@ -188,7 +199,7 @@ def _places_of(
 ) -> Sequence[Path]:
     """Return the arguments that select some tasks. The code of other projects need not run."""
     if any(task.project.requirement for task in tasks):
-        return request.places  # Their projects decide the Pythons for --with.
+        return request.places  # All projects together decide the Pythons for --with.
     paths = list(dict.fromkeys(task.project.path for task in tasks))
     for task, _, _ in installs:
         if _is_of_file(task) and task.project.path not in paths:
@@ -197,9 +208,12 @@ def _places_of(
 
 
 def _advice_to_record(installs: Sequence[TaskResult]) -> str:
+    """Return the advice for unbuilt packages that a trial install cannot settle."""
     names = unbuilt_packages(installs)
     advice = f"install {short_list(names)} with `dpip prefetch -- COMMAND`, and then run this again"
-    from_archives = {x.name for each in installs for x in each.plan.packages if x.files}
+    from_archives = {
+        package.name for install in installs for package in install.plan.packages if package.files
+    }
     if others := [name for name in names if name not in from_archives]:
         advice += (
             f". That adds what the builds fetch, but the warning stays for {short_list(others)}:"
@@ -211,6 +225,7 @@ def _advice_to_record(installs: Sequence[TaskResult]) -> str:
 def _advice_to_build(
     tasks: Sequence[InstallTask], places: Sequence[Path], request: PrefetchRequest
 ) -> str:
+    """Return the advice to run a trial install of some tasks, which are found at `places`."""
     requirements = [task.project.requirement for task in tasks if task.project.requirement]
     command = build_command(places, request.pythons, requirements, request.selection)
     advice = f"`{command}` finds out, by running their code; then run this again"
@@ -229,18 +244,14 @@ def _can_be_tried(task: InstallTask) -> bool:
         if trial is None or trial.has_everything:
             continue
         if trial.command:
-            return False  # Its extras exclude each other.
+            return False  # The project's extras exclude each other.
         if task.excluded or is_environment_file(task.project.path):
-            return False  # It has failed, perhaps for lack of an excluded package or one of conda.
+            # The trial has failed, perhaps for lack of an excluded package or one of conda.
+            return False
     return not task.project.is_additions
 
 
-def _listed(concerns: Iterable[tuple[InstallTask, Concern]]) -> str:
+def _as_indented_list(concerns: Iterable[tuple[InstallTask, Concern]]) -> str:
     """Return concerns with their files, each on a new, indented line."""
-    lines = []
-    for task, concern in concerns:
-        line = str(concern)
-        if not line.startswith(f"{task.project} "):
-            line = f"{task.project}: {line}"
-        lines.append(printable(line))
+    lines = [printable(f"{task.project}: {concern}") for task, concern in concerns]
     return "".join(f"\n  {line}" for line in shortened(list(dict.fromkeys(lines))))

@@ -65,7 +65,7 @@ class RequirementsFile:
 
     @property
     def title(self) -> str:
-        """What it is for, such as "uv.lock, Python 3.9 on Linux x86_64 (glibc)"."""
+        """What the file is for, such as "uv.lock, Python 3.9 on Linux x86_64 (glibc)"."""
         project = _project_name(self.task)
         if self.packages.is_production:
             project += " without extras and groups"
@@ -81,7 +81,7 @@ class RequirementsFile:
         return _built_among(self.packages.packages)
 
     def pip_command(self, folder: PurePath) -> str:
-        """Return the line that installs it with pip, from a wheelhouse at `folder`."""
+        """Return the line that installs the file with pip, from a wheelhouse at `folder`."""
         command = "python3 -m pip install"
         if self._is_for_windows:
             command = "python -m pip install"
@@ -91,19 +91,22 @@ class RequirementsFile:
             command += " --use-pep517"
         files = (file for package in self.packages.packages for file in package.files)
         bounds = (RequiresPython.parse(file.requires_python) for file in files)
-        if not all(each.admits_as_pip(self.task.target.python) for each in bounds):
+        if not all(bound.admits_as_pip(self.task.target.python) for bound in bounds):
             # The project's tool has ignored an upper bound, as uv does.
             command += " --ignore-requires-python"
         return f"{command} {self._options(folder)}"
 
     def uv_command(self, folder: PurePath) -> str:
-        """Return the same for uv, which must not apply the project's settings a second time."""
+        """Return the line for uv, which must not apply the project's settings a second time."""
         return f"uv pip install --no-config {self._options(folder)}"
 
     def text(self) -> str:
         """Return the contents of the file."""
-        head = [f"For {self.title}. To install it, run one of these in this folder:"]
-        head += (f"  {each(PurePath())}" for each in (self.pip_command, self.uv_command))
+        head = [
+            f"For {self.title}. To install it, run one of these in this folder:",
+            f"  {self.pip_command(PurePath())}",
+            f"  {self.uv_command(PurePath())}",
+        ]
         # An old pip reads the file in the encoding of its locale.
         comments = (format_line(comment=line).encode("ascii", "replace").decode() for line in head)
         return "".join(f"{line}\n" for line in (*comments, *self.pins))
@@ -121,32 +124,37 @@ class RequirementsFile:
 
 @dataclass(frozen=True, slots=True)
 class Wheelhouse:
-    """`archives` has the SHA-256 of each stored file, by its path below the folder."""
+    """The contents of a wheelhouse, and the instructions for installing from it."""
 
     archives: dict[str, str]
+    """The SHA-256 of each stored file, by its path below the folder."""
     requirements: Sequence[RequirementsFile] = ()
     pythons: Sequence[str] = ()
-    """The versions of Python that it has."""
+    """The versions of Python whose archives are included."""
     installs: Sequence[TaskResult] = ()
 
     def python_command(self, folder: PurePath) -> str:
-        """Return the line with which uv installs its Pythons. uv needs an absolute URL."""
+        """Return the line with which uv installs the included Pythons."""
         mirror = folder / PYTHONS
+        # uv needs an absolute URL.
         url = mirror.as_uri() if mirror.is_absolute() else f"file://$PWD/{quote(mirror.as_posix())}"
         return f'uv python install --mirror "{url}" {" ".join(self.pythons)}'
 
     def instructions(self, folder: PurePath) -> Iterator[str]:
         """Yield the commands for the closed machine, with comments as in a shell script."""
         if self.pythons:
-            yield from ("# Python itself", self.python_command(folder))
+            yield "# Python itself"
+            yield self.python_command(folder)
         if len(self.requirements) > 1:
             yield "# Their versions may differ, so use a virtual environment for each of these:"
-        for each in self.requirements:
-            yield from (f"# {each.title}", each.pip_command(folder))
-        if any(each.task.project.is_additions for each in self.installs):
+        for file in self.requirements:
+            yield f"# {file.title}"
+            yield file.pip_command(folder)
+        if any(install.task.project.is_additions for install in self.installs):
             # tox passes these variables on. uv has none that turns the index off.
             place = shlex.quote(folder.as_posix())
-            place = place if folder.is_absolute() else f'"$PWD"/{place}'
+            if not folder.is_absolute():
+                place = f'"$PWD"/{place}'
             yield "# For tox, and other commands that install by themselves:"
             yield f"# export PIP_NO_INDEX=1 PIP_FIND_LINKS={place}"
             yield f"# export UV_OFFLINE=1 UV_FIND_LINKS={place}"
@@ -155,10 +163,10 @@ class Wheelhouse:
 
     def notes(self, folder: PurePath) -> Iterator[str]:
         """Yield what the closed machine needs besides the wheelhouse and its lines."""
-        plans = [each.plan for each in self.installs if each.has_known_dependencies]
+        plans = [install.plan for install in self.installs if install.has_known_dependencies]
         yield from dict.fromkeys(self._without_production_file())
         if local := sorted({name for plan in plans for name in plan.local_packages}):
-            listed = ", ".join(f"`{each}`" for each in local)
+            listed = ", ".join(f"`{path}`" for path in local)
             yield (
                 f"note: local projects and archives are not included: {listed}. Copy"
                 " them, and install each one last, with `pip install --no-index --find-links"
@@ -171,10 +179,10 @@ class Wheelhouse:
                 f" compiler and header files there: {', '.join(built)}. To build them beforehand,"
                 " see docs/manual/snapshots.md#without-a-compiler"
             )
-            for each in self.requirements:
-                if each.packages.is_production and each.source_archives != built:
-                    needed = ", ".join(each.source_archives) or "none"
-                    yield f"note: of those, {each.name} needs {needed}"
+            for file in self.requirements:
+                if file.packages.is_production and file.source_archives != built:
+                    needed = ", ".join(file.source_archives) or "none"
+                    yield f"note: of those, {file.name} needs {needed}"
         if (local or built) and (unmet := sorted(set(self._unmet_build_constraints()))):
             yield (
                 "warning: give pip your build constraints on the closed machine too, because the"
@@ -195,6 +203,7 @@ class Wheelhouse:
                     )
 
     def _unmet_build_constraints(self) -> Iterator[str]:
+        """Yield each build constraint that some release in the wheelhouse does not meet."""
         releases = list(filter(None, map(release_of, self.archives)))
         for install in self.installs:
             for given in install.task.needs.limits.build_constraints:
@@ -205,7 +214,9 @@ class Wheelhouse:
 
 
 def _built_among(packages: Iterable[PlannedPackage]) -> list[str]:
-    return sorted({x.name for x in packages if any(file.kind != "wheel" for file in x.files)})
+    """Return the names of the packages that have a source archive among their files."""
+    built = (package for package in packages if any(file.kind != "wheel" for file in package.files))
+    return sorted({package.name for package in built})
 
 
 def lay_out(
@@ -222,46 +233,52 @@ def lay_out(
     _refuse_repositories(records, installs)
     # Additions have no sets: they may be of several environments, which differ.
     sets = [
-        (each.task, x) for each in installs if each.has_known_dependencies for x in each.plan.sets
+        (install.task, package_set)
+        for install in installs
+        if install.has_known_dependencies
+        for package_set in install.plan.sets
     ]
-    # The names of those files whose own names would mean nothing to pip or uv.
-    renamed: dict[str | None, str] = {}
+    # By SHA-256: the paths of the files whose own names would mean nothing to pip or uv.
+    new_paths: dict[str | None, str] = {}
     pythons = set()
     for _, plan, _ in installs:
         for file in plan.other_files:
             if python := PythonArchive.parse(file.filename):
-                renamed[record_of[file].sha256] = f"{PYTHONS}/{python.build}/{file.filename}"
+                new_paths[record_of[file].sha256] = f"{PYTHONS}/{python.build}/{file.filename}"
                 pythons.add(python.version)
-        for package in set(plan.packages).union(*(each.packages for each in plan.sets)):
+        in_sets = (package_set.packages for package_set in plan.sets)
+        for package in set(plan.packages).union(*in_sets):
             for file in package.files:
                 if name := _new_name(package, file):
-                    renamed[record_of[file].sha256] = name
-    archives = _by_path((renamed.get(x.sha256, x.filename), x.sha256 or "") for x in records)
+                    new_paths[record_of[file].sha256] = name
+    archives = _by_path(
+        (new_paths.get(record.sha256, record.filename), record.sha256 or "") for record in records
+    )
 
     releases = filter(None, map(release_of, archives))
     with_local = {name for name, version in releases if version.local}
-    left_out = {each.task.project for each in installs if not each.has_known_dependencies}
+    left_out = {install.task.project for install in installs if not install.has_known_dependencies}
     left_out.update(skipped)
     requirements = []
-    for name, (task, packages) in zip(_file_names(sets, left_out), sets, strict=True):
-        pins = _pins(task, packages.packages, record_of, with_local)
-        pins += _source_options(task, packages.packages, archives)
-        requirements.append(RequirementsFile(name, task, packages, pins))
+    for name, (task, package_set) in zip(_file_names(sets, left_out), sets, strict=True):
+        pins = _pins(task, package_set.packages, record_of, with_local)
+        pins += _source_options(task, package_set.packages, archives)
+        requirements.append(RequirementsFile(name, task, package_set, pins))
     return Wheelhouse(archives, requirements, sorted(pythons), installs)
 
 
 def _refuse_repositories(records: Iterable[FileRecord], installs: Iterable[TaskResult]) -> None:
     """Raise NotForWheelhouse if there are git repositories among some files."""
-    stored = {x.project for x in records if is_repository_archive(x.project, x.filename)}
-    names = sorted({repository_name(each) for each in stored})
+    archives = (file for file in records if is_repository_archive(file.project, file.filename))
+    names = sorted({repository_name(archive.project) for archive in archives})
     if not names:
         return
     hint = (
         "leave each out with --exclude NAME, and bring it and its dependencies from `pip wheel"
         " git+URL`; or use --format car, and dpip on the closed machine"
     )
-    for task in (each.task for each in installs if each.task.project.is_additions):
-        if any(file.repository for file in task.recorded_files()):
+    for task, _, _ in installs:
+        if task.project.is_additions and any(file.repository for file in task.recorded_files()):
             forget = task.project.forget_command()
             hint += f". `{forget}` drops those that a command such as pre-commit has added"
             break
@@ -273,7 +290,7 @@ def _refuse_repositories(records: Iterable[FileRecord], installs: Iterable[TaskR
 def _version_of(package: PlannedPackage) -> str:
     """Return the valid version of a package. Raises NotForWheelhouse."""
     releases = filter(None, (release_of(file.filename) for file in package.files))
-    of_files = [each for _, each in releases]
+    of_files = [file_version for _, file_version in releases]
     version = parse_version(package.version) or next(iter(of_files), None)
     if version is None:
         raise NotForWheelhouse(
@@ -286,10 +303,10 @@ def _version_of(package: PlannedPackage) -> str:
     return str(version)
 
 
-def _new_name(package: PlannedPackage, file: CandidateFile) -> str:
-    """Return a name for an archive at a URL such as `…/main.zip`; "" if it can keep its own."""
+def _new_name(package: PlannedPackage, file: CandidateFile) -> str | None:
+    """Return a name for an archive at a URL such as `…/main.zip`; None if it can keep its own."""
     if file.kind == "wheel" or file.index:
-        return ""
+        return None
     if package.subdirectory:
         # `--find-links` has no way to say that, and pip would build the project at the top.
         raise NotForWheelhouse(
@@ -300,8 +317,8 @@ def _new_name(package: PlannedPackage, file: CandidateFile) -> str:
     version = _version_of(package)
     is_named_right = release_of(file.filename) == (package.name, parse_version(version))
     if is_named_right and has_standard_name(file.filename):
-        return ""
-    suffix = next((each for each in SDIST_SUFFIXES if file.filename.endswith(each)), ".tar.gz")
+        return None
+    suffix = next(filter(file.filename.endswith, SDIST_SUFFIXES), ".tar.gz")
     return f"{package.name.replace('-', '_')}-{version}{suffix}"
 
 
@@ -309,7 +326,8 @@ def _by_path(files: Iterable[tuple[str, str]]) -> dict[str, str]:
     """Return the hashes of files by their paths. Raises NotForWheelhouse for unusable ones."""
     # The drive or the closed machine may not tell upper from lower case.
     folded = {(path.lower(), sha256): path for path, sha256 in sorted(files)}
-    if clashing := [path for path, count in Counter(x for x, _ in folded).items() if count > 1]:
+    counts = Counter(lower_case for lower_case, _ in folded)
+    if clashing := [path for path, count in counts.items() if count > 1]:
         raise NotForWheelhouse(
             f"different files have the same name: {', '.join(clashing)}",
             hint="make a wheelhouse for each project, or use --format car",
@@ -344,7 +362,7 @@ def _pins(
         [(version, allowed)] = by_version.items()
         # `==2.0` also matches 2.0+cpu. uv would choose that, and then refuse its hash.
         operator = "===" if name in with_local and "+" not in version else "=="
-        options = sorted(("--hash", f"sha256:{each}") for each in allowed)
+        options = sorted(("--hash", f"sha256:{sha256}") for sha256 in allowed)
         lines.append(format_line(f"{name}{operator}{version}", options))
     return lines
 
@@ -358,8 +376,12 @@ def _source_options(
     """
     wheels = (path for path in paths if path.endswith(".whl"))
     fitting = {release_of(path) for path in wheels if task.target.rank(path) is not None}
-    built = (x for x in packages if all(file.kind != "wheel" for file in x.files))
-    names = {x.name for x in built if (x.name, parse_version(_version_of(x))) in fitting}
+    names = set()
+    for package in packages:
+        if any(file.kind == "wheel" for file in package.files):
+            continue
+        if (package.name, parse_version(_version_of(package))) in fitting:
+            names.add(package.name)
     return [format_line(options=[("--no-binary", name)]) for name in sorted(names)]
 
 
@@ -378,21 +400,24 @@ def _file_names(
             parts.append(re.sub(r"requirements|\.txt$", "", _project_name(task)))
         if packages.is_production:
             parts.append("production")
-        parts.append(packages.alternative)
+        if packages.alternative:
+            parts.append(packages.alternative)
         if len(pythons) > 1:
             parts.append(f"py{task.python}")
         if len(systems) > 1:
             parts.append(platform_of(task.target))
-        words = (
-            re.sub(r"[^a-z0-9_.]+", "-", x.lower())[:_MAX_NAME_PART].strip("-.") for x in parts
-        )
-        stem = "-".join(["requirements", *filter(None, words)])
+        stem = "-".join(["requirements", *filter(None, map(_as_part_of_name, parts))])
         name, number = f"{stem}.txt", 1
         while name in names:
             number += 1
             name = f"{stem}-{number}.txt"
         names.append(name)
     return names
+
+
+def _as_part_of_name(text: str) -> str:
+    """Return a text in the characters, and the length, that are safe in the name of a file."""
+    return re.sub(r"[^a-z0-9_.]+", "-", text.lower())[:_MAX_NAME_PART].strip("-.")
 
 
 def _project_name(task: InstallTask) -> str:

@@ -74,8 +74,10 @@ def _earlier_files(folder: Path) -> list[Path]:
         output.refuse_planted_path(folder)
         output.refuse_planted_path(folder.resolve())
         # After a crash while files were moved, the folder has some of the old and some of the new.
-        lists = (each / WHEELHOUSE_LIST for each in (folder, folder / _STAGING))
-        written = {x for each in lists if each.is_file() for x in _lines_of(each)}
+        written: set[str] = set()
+        for hash_list in (folder / WHEELHOUSE_LIST, folder / _STAGING / WHEELHOUSE_LIST):
+            if hash_list.is_file():
+                written.update(ProjectFiles().text(hash_list).splitlines())
         found = []
         for path in _files_below(folder):
             name = path.relative_to(folder).as_posix()
@@ -92,7 +94,12 @@ def _earlier_files(folder: Path) -> list[Path]:
 
 
 def write_wheelhouse(
-    house: Wheelhouse, folder: Path, archives: Archives, progress: ShowProgress, *, private: bool
+    wheelhouse: Wheelhouse,
+    folder: Path,
+    archives: Archives,
+    progress: ShowProgress,
+    *,
+    private: bool,
 ) -> int:
     """Write a wheelhouse, and return the size of its archives in bytes.
 
@@ -106,7 +113,9 @@ def write_wheelhouse(
         try:
             shutil.rmtree(staging, ignore_errors=True)
             staging.mkdir()
-            size = _write_files(house, staging, archives, progress, 0o600 if private else 0o666)
+            size = _write_files(
+                wheelhouse, staging, archives, progress, 0o600 if private else 0o666
+            )
         except BaseException:
             shutil.rmtree(staging, ignore_errors=True)
             raise
@@ -116,7 +125,7 @@ def write_wheelhouse(
 
 @contextlib.contextmanager
 def _locked(folder: Path) -> Iterator[None]:
-    """Wait for other commands that write to a folder, because they use the same hidden one."""
+    """Wait for other commands that write to a folder, because all use the same staging folder."""
     output.refuse_planted_path(folder)
     output.refuse_planted_path(folder / _LOCK)
     with writing_folder(folder, _LOCK):
@@ -124,12 +133,16 @@ def _locked(folder: Path) -> Iterator[None]:
 
 
 def _write_files(
-    house: Wheelhouse, folder: Path, archives: Archives, progress: ShowProgress, mode: int
+    wheelhouse: Wheelhouse, folder: Path, archives: Archives, progress: ShowProgress, mode: int
 ) -> int:
+    """Write the archives, the requirements files and their list; return the archives' size."""
     with ipfs_errors():
-        sizes = {path: _stored(archives, sha256).size for path, sha256 in house.archives.items()}
+        sizes = {
+            path: _stored_archive(archives, sha256).size
+            for path, sha256 in wheelhouse.archives.items()
+        }
     total, done = sum(sizes.values()), 0
-    for path, sha256 in house.archives.items():
+    for path, sha256 in wheelhouse.archives.items():
         place = inside(folder, *path.split("/"))
         place.parent.mkdir(parents=True, exist_ok=True)
         digest = hashlib.sha256()
@@ -145,9 +158,12 @@ def _write_files(
             raise StoreDamaged(
                 f"the stored copy of {path} is damaged", hint="run `dpip store verify --repair`"
             )
-    texts = {each.name: each.text().encode() for each in house.requirements}
-    hashes = house.archives | {name: hashlib.sha256(x).hexdigest() for name, x in texts.items()}
-    texts[WHEELHOUSE_LIST] = "".join(f"{hashes[x]}  {x}\n" for x in sorted(hashes)).encode()
+    texts = {file.name: file.text().encode() for file in wheelhouse.requirements}
+    hashes = dict(wheelhouse.archives)
+    for name, text in texts.items():
+        hashes[name] = hashlib.sha256(text).hexdigest()
+    lines = [f"{hashes[name]}  {name}\n" for name in sorted(hashes)]
+    texts[WHEELHOUSE_LIST] = "".join(lines).encode()
     for name, text in texts.items():
         with files.create(inside(folder, name), mode) as target:
             target.write(text)
@@ -156,13 +172,13 @@ def _write_files(
     return total
 
 
-def _stored(archives: Archives, sha256: str) -> StoredArchive:
+def _stored_archive(archives: Archives, sha256: str) -> StoredArchive:
     # `open` knows only the archives that have been hashed for IPFS, which a wheelhouse never needs.
     return archives.files.find(sha256) or archives.open(sha256)
 
 
 def _pieces(archives: Archives, sha256: str) -> Iterator[bytes]:
-    with ipfs_errors(), _stored(archives, sha256).open() as source:
+    with ipfs_errors(), _stored_archive(archives, sha256).open() as source:
         while piece := source.read(_CHUNK):
             yield piece
 
@@ -186,7 +202,7 @@ def _move_in(staging: Path, folder: Path, old: list[Path]) -> None:
 
 
 def _files_below(folder: Path) -> Iterator[Path]:
-    """Yield all that is not a real folder, except clutter, the lock and what is half written."""
+    """Yield the files and links below a folder, except clutter, the lock and staged files."""
     for path in sorted(folder.iterdir()):
         if _CLUTTER.fullmatch(path.name):
             continue
@@ -198,11 +214,8 @@ def _files_below(folder: Path) -> Iterator[Path]:
             yield from _files_below(path)
 
 
-def _lines_of(path: Path) -> list[str]:
-    return ProjectFiles().text(path).splitlines()
-
-
 def _is_written_by_dpip(path: Path, name: str, written: set[str]) -> bool:
+    """Return whether a file is unchanged. `written` has the lines of the list of hashes."""
     if not written or path.is_symlink() or not path.is_file():
         return False
     if name == WHEELHOUSE_LIST:

@@ -8,7 +8,7 @@ import pytest
 from tests.features.guard.guarded_home import GuardedHome, entry
 from tests.features.guard.records import record
 
-from dpip.features.prefetch.fetching.check import checked
+from dpip.features.prefetch.fetching.check import check_files
 from dpip.features.prefetch.planning.plan import Plan, PlannedPackage
 from dpip.features.prefetch.stored.packages import StoredPackages
 from dpip.store.archives.content_store import opened
@@ -27,4 +27,4 @@ def test_a_release_that_is_or_may_be_blocked_is_a_concern(
             rule_entries=[entry("lamp==1.0")], malicious={"wick": [record("MAL-1", "wick", "1.0")]}
         )
         stored = StoredPackages(home.catalog, archives, home.routes(), (), (), guards=home.guards)
-        assert len(checked(plan, stored).concerns) == count
+        assert len(check_files(plan, stored).concerns) == count

@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 
 from dpip.features.prefetch.concerns import ConcernKind
+from dpip.features.prefetch.planning.index_view import IndexView
 from dpip.features.prefetch.planning.locked import plan_lock
 from dpip.features.prefetch.planning.plan import Plan
 from dpip.features.prefetch.planning.repositories import GitDependencies
-from dpip.features.prefetch.planning.view import IndexView
 from dpip.features.prefetch.reading.tasks import PrefetchRequest, read_projects
-from dpip.features.prefetch.stored.offered import IndexOrder
+from dpip.features.prefetch.stored.offered_packages import IndexOrder
 from dpip.features.prefetch.stored.packages import stored_packages
 from dpip.features.prefetch.stored.repositories import StoredRepositories
 from dpip.resolver.search.facts import ProjectPage, UnavailableFact

@@ -20,7 +20,7 @@ from dpip.features.prefetch.reading import search
 from dpip.features.prefetch.reading.files import RemoteIncludes
 from dpip.features.prefetch.reading.needs import LocalProject, Needs
 from dpip.features.prefetch.reading.project import needs_of
-from dpip.features.prefetch.reading.pythons import PYTHON, Candidate, Pythons, whole_version
+from dpip.features.prefetch.reading.pythons import PYTHON, PythonCandidate, Pythons, whole_version
 from dpip.features.prefetch.running.trial_settings import needs_uv_pip
 from dpip.projects.build_needs import build_needs
 from dpip.resolver.markers.environment import target
@@ -433,7 +433,7 @@ def test_uv_prefers_the_python_that_it_has_installed(tmp_path: Path) -> None:
         write(tmp_path / f"cpython-{version}-linux-x86_64-gnu/bin/python3")
     machine = Pythons({"PATH": "", "UV_PYTHON_INSTALL_DIR": str(tmp_path)})
     assert machine.candidates(tmp_path / "uv.lock", package_tool(["uv"])) == [
-        Candidate("3.21.0", "uv's Pythons")
+        PythonCandidate("3.21.0", "uv's Pythons")
     ]
 
 

@@ -25,7 +25,7 @@ from tests.lib.stand_ins import recorded_calls
 from tests.lib.wheels import Archive, wheel
 
 from dpip.features.prefetch.stored import page_parts
-from dpip.features.prefetch.stored.index import OWN, StoredIndex
+from dpip.features.prefetch.stored.index import NODE_INDEX, StoredIndex
 from dpip.features.snapshots.stored import StoredSnapshots
 from dpip.resolver.fetch import page_parser
 from dpip.resolver.metadata import sources
@@ -91,7 +91,7 @@ class Site:
     def index(self) -> StoredIndex:
         snapshots = StoredSnapshots(lambda _: self.in_snapshots, False, False)
         return StoredIndex(
-            OWN,
+            NODE_INDEX,
             self.home.catalog,
             self.archives,
             self.home.guard,
@@ -113,7 +113,7 @@ class Site:
                 if number in SpecifierSet(f"=={version}")
                 for file in of_version
             ]
-            answers[version] = [(file, index.why_not(file)) for file in files]
+            answers[version] = [(file, index.why_not_served(file)) for file in files]
         return answers
 
 
@@ -221,7 +221,7 @@ def test_only_the_entries_of_known_files_are_decoded(site: Site, length: int) ->
     others = (listed(f"lamp-0.{number}-py3-none-any.whl") for number in range(length - 1))
     site.put_page(project_with(*others, OLD))
     with Databases(site.home.home.root) as of_command:
-        index = StoredIndex(OWN, of_command.catalog, site.archives)
+        index = StoredIndex(NODE_INDEX, of_command.catalog, site.archives)
         with recorded_calls(model, "checked_hashes") as decoded:
             assert index.has_page("lamp")
             assert not index.has_other_source("lamp")

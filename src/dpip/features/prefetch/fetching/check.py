@@ -7,9 +7,9 @@ from typing import TYPE_CHECKING
 
 from dpip.features.guard.rules import Action, NoticeKind
 from dpip.features.prefetch.concerns import Concern, ConcernKind, missing
+from dpip.features.prefetch.planning.index_view import IndexView
 from dpip.features.prefetch.planning.plan import Plan
 from dpip.features.prefetch.planning.planner import Planner
-from dpip.features.prefetch.planning.view import IndexView
 from dpip.features.prefetch.reading.connections import by_connection
 from dpip.features.prefetch.stored.packages import offline_packages
 from dpip.features.prefetch.stored.repositories import StoredRepositories
@@ -40,13 +40,17 @@ def check(
             StoredRepositories(settings, snapshots=snapshots) as repositories,
         ):
             planner = Planner(IndexView(stored), repositories)
-            plans |= {key: checked(planner.plan(task), stored) for key, task in group.items()}
+            for position, task in group.items():
+                plans[position] = check_files(planner.plan(task), stored)
     return [plans[position] for position in sorted(plans)]
 
 
-def checked(plan: Plan, stored: StoredPackages, skipped: Collection[CandidateFile] = ()) -> Plan:
+def check_files(
+    plan: Plan, stored: StoredPackages, skipped: Collection[CandidateFile] = ()
+) -> Plan:
     """Add a concern for each file that an offline node would not serve, except `skipped` ones."""
-    reasons = (stored.for_file(file).why_not(file) for file in plan.files if file not in skipped)
+    wanted = (file for file in plan.files if file not in skipped)
+    reasons = (stored.for_file(file).why_not_served(file) for file in wanted)
     concerns = [missing(reason) for reason in reasons if reason]
     for package in plan.packages:
         if not any(file.index for file in package.files):

@@ -7,9 +7,8 @@ import time
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
 from functools import partial
-from operator import add
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.base import debug_log
 from dpip.base.errors import DpipError
@@ -21,10 +20,10 @@ from dpip.cli.text import printable
 from dpip.client.command.login_guard import login_guard
 from dpip.client.proxy.own_commands import HomeNode, OwnRelay
 from dpip.features.prefetch.concerns import missing
-from dpip.features.prefetch.fetching.check import checked
-from dpip.features.prefetch.fetching.kept import keep
+from dpip.features.prefetch.fetching.check import check_files
 from dpip.features.prefetch.fetching.node_client import PrefetchClient
 from dpip.features.prefetch.fetching.node_view import NodeView
+from dpip.features.prefetch.fetching.protection import protect_files
 from dpip.features.prefetch.planning.locked import files_with_other_metadata, wheels_beside_sources
 from dpip.features.prefetch.planning.plan import Plan
 from dpip.features.prefetch.planning.planner import Planner
@@ -46,34 +45,35 @@ if TYPE_CHECKING:
     from dpip.settings import Settings
     from dpip.store.catalog.file_records import FileRecord
 
-_NOT_STORED = "the node could not store it"
-
 
 @dataclass(frozen=True, slots=True)
 class FetchedPlans:
-    """What `fetch` has done."""
+    """The result of `fetch`: the plans, and what was downloaded for them."""
 
     plans: tuple[Plan, ...] = ()
-    """One for each task. Its concerns include the files that could not be had."""
+    """The plan of each task. Its concerns include the files that could not be fetched."""
     catalog_entries: Mapping[CandidateFile, FileRecord] = field(default_factory=dict)
-    """What the store knows of each of their other files."""
+    """The catalog's record of each planned file that is stored."""
     downloaded: tuple[CandidateFile, ...] = ()
     not_stored: tuple[str, ...] = ()
     """What the node has failed to store meanwhile, and why. The plans have these concerns too."""
     limits_of_locking: tuple[str, ...] = ()
     """Why a tool may fail to change its lock file offline. Installs are not affected."""
-    mirror_hint: str = ""
-    """What to do if the plans have problems because PyPI is out of reach; else empty."""
+    mirror_hint: str | None = None
+    """What to do if the plans have problems because PyPI is out of reach."""
 
     @property
     def commits(self) -> list[RecordedCommit]:
         """The commit that each branch and tag of a git dependency has."""
-        return [each for plan in self.plans for each in plan.commits]
+        return [commit for plan in self.plans for commit in plan.commits]
 
     def git_refs(self) -> list[dict[str, str]]:
-        """Return the same for `--json`."""
-        rows = sorted({(x.source.location, x.source.ref, x.commit) for x in self.commits})
-        return [dict(zip(("repository", "ref", "commit"), row, strict=True)) for row in rows]
+        """Return the `commits` for `--json`."""
+        rows = {(source.location, source.ref, commit) for source, commit, _ in self.commits}
+        return [
+            {"repository": repository, "ref": ref, "commit": commit}
+            for repository, ref, commit in sorted(rows)
+        ]
 
 
 def print_commits(commits: Iterable[RecordedCommit]) -> None:
@@ -109,25 +109,35 @@ def fetch(
     plans: dict[int, Plan] = {}
     parts = []
     for connection, group in _groups(tasks):
-        parts.append(
-            _fetch(
-                [*group.values()],
-                settings,
-                connection,
-                claim,
-                quiet=quiet,
-                for_this_home=for_this_home,
-            )
+        part = _fetch_group(
+            list(group.values()),
+            settings,
+            connection,
+            claim,
+            quiet=quiet,
+            for_this_home=for_this_home,
         )
-        plans.update(zip(group, parts[-1].plans, strict=True))
+        parts.append(part)
+        plans.update(zip(group, part.plans, strict=True))
+    mirror_hints = [part.mirror_hint for part in parts if part.mirror_hint]
     return FetchedPlans(
-        tuple(plans[position] for position in sorted(plans)),
-        {file: record for part in parts for file, record in part.catalog_entries.items()},
-        tuple(file for part in parts for file in part.downloaded),
-        tuple(line for part in parts for line in part.not_stored),
-        tuple(line for part in parts for line in part.limits_of_locking),
-        max(part.mirror_hint for part in parts),
+        plans=tuple(plans[position] for position in sorted(plans)),
+        catalog_entries={
+            file: record for part in parts for file, record in part.catalog_entries.items()
+        },
+        downloaded=tuple(file for part in parts for file in part.downloaded),
+        not_stored=tuple(line for part in parts for line in part.not_stored),
+        limits_of_locking=tuple(line for part in parts for line in part.limits_of_locking),
+        mirror_hint=max(mirror_hints, default=None),
     )
+
+
+class _GroupKey(NamedTuple):
+    """What tasks must have in common in order to share their requests."""
+
+    is_guess: bool
+    connection: ConnectionSettings
+    indexes_lacking_login: frozenset[str]
 
 
 def _groups(
@@ -138,18 +148,19 @@ def _groups(
     An index that one project must not ask without its login may well be open to another. Guessed
     Pythons come last and apart, so that a disk which their files fill fails no other task.
     """
-    groups: dict[tuple[bool, ConnectionSettings, frozenset[str]], dict[int, InstallTask]] = {}
+    groups: dict[_GroupKey, dict[int, InstallTask]] = {}
     for connection, connecting_alike in by_connection(tasks).items():
         for position, task in connecting_alike.items():
-            unsent = frozenset(task.needs.known_logins.keys() - task.needs.credentials.keys())
-            groups.setdefault((task.machines.is_guess, connection, unsent), {})[position] = task
+            lacking_login = task.needs.known_logins.keys() - task.needs.credentials.keys()
+            key = _GroupKey(task.machines.is_guess, connection, frozenset(lacking_login))
+            groups.setdefault(key, {})[position] = task
         if not connecting_alike:
             yield connection, {}
-    for (_, connection, _), group in sorted(groups.items(), key=lambda item: item[0][0]):
-        yield connection, group
+    for key in sorted(groups, key=lambda key: key.is_guess):
+        yield key.connection, groups[key]
 
 
-def _fetch(
+def _fetch_group(
     tasks: Sequence[InstallTask],
     settings: Settings,
     connection: ConnectionSettings,
@@ -158,6 +169,7 @@ def _fetch(
     quiet: bool,
     for_this_home: bool,
 ) -> FetchedPlans:
+    """Plan and download in turns, until the plans name no file that has not been tried."""
     began = time.time()
     with _connected(tasks, settings, connection, claim, quiet=quiet) as downloads:
         while True:
@@ -165,24 +177,24 @@ def _fetch(
             if for_this_home:
                 # Before the download, so that the size limit does not remove the first files to
                 # make room for the last.
-                keep(settings.home, tasks, plans, is_final=False)
-            if not downloads.get(Plan.sum(plans).files):
+                protect_files(settings.home, tasks, plans, is_final=False)
+            if not downloads.download_missing(Plan.sum(plans).files):
                 break
-        for_locking = downloads.get_other_metadata(tasks, plans) if for_this_home else []
+        for_locking = downloads.store_metadata_for_locking(tasks, plans) if for_this_home else []
         records = downloads.records_of(Plan.sum(plans).files)
-        plans = [downloads.checked(plan, records) for plan in plans]
-        downloaded = downloads.arrived(records, began)
+        plans = [downloads.check_files(plan, records) for plan in plans]
+        downloaded = downloads.downloaded_since(records, began)
         if debug_log.is_on():
             for file in records:
                 debug_log.cache_lookup("node", file.filename, is_hit=file not in downloaded)
         notes = downloads.limits_of_locking(Plan.sum(for_locking).files)
-        has_problems = any(each.is_problem for plan in plans for each in plan.concerns)
-        hint = downloads.mirror_hint() if has_problems else ""
+        hint = downloads.mirror_hint() if any(plan.has_problems for plan in plans) else None
         not_stored = downloads.storage_errors(since=began)
-    # First, because a long list of problems is cut off, and this is their reason.
+    # Storage errors come first: they cause the other problems, and a long list is cut off.
     plans = [Plan(concerns=tuple(map(missing, not_stored))) + plan for plan in plans]
     if for_this_home:
-        keep(settings.home, tasks, list(map(add, plans, for_locking)), is_final=True)
+        protected = [plan + more for plan, more in zip(plans, for_locking, strict=True)]
+        protect_files(settings.home, tasks, protected, is_final=True)
     return FetchedPlans(tuple(plans), records, downloaded, not_stored, notes, hint)
 
 
@@ -194,10 +206,11 @@ def plan_without_wheels(task: InstallTask, settings: Settings, *, quiet: bool) -
         _connected([task], settings, connection, claim, quiet=quiet) as downloads,
     ):
         # No page says whether an archive at a URL can be had.
-        is_at_url = downloads.stored.urls.is_place_of
+        is_at_url = downloads.stored.urls.is_responsible_for
         while True:
             [plan] = downloads.plan([task])
-            if not downloads.get(x for x in plan.files if x.kind != "wheel" or is_at_url(x)):
+            wanted = [file for file in plan.files if file.kind != "wheel" or is_at_url(file)]
+            if not downloads.download_missing(wanted):
                 return plan
 
 
@@ -230,26 +243,28 @@ class _Downloads:
         self._view.wait_for_pages()
         return plans
 
-    def get(self, files: Iterable[CandidateFile]) -> bool:
+    def download_missing(self, files: Iterable[CandidateFile]) -> bool:
         """Download the missing ones of some files; return whether there were any."""
         files = list(files)
         self._claim.add(file.filename for file in files)
         # Two plans may describe the file at one URL differently, as with and without its hash.
-        wanted = {x.url: x for x in self.stored.missing(files) if x.url not in self._tried}
+        wanted = {
+            file.url: file for file in self.stored.missing(files) if file.url not in self._tried
+        }
         if not wanted:
             return False
         self._tried |= wanted
-        for file, why in self._client.download(list(wanted.values())).items():
-            self._errors[file.url] = why
+        for file, reason in self._client.download(list(wanted.values())).items():
+            self._errors[file.url] = reason
         return True
 
-    def get_other_metadata(
+    def store_metadata_for_locking(
         self, tasks: Sequence[InstallTask], installs: Sequence[Plan]
     ) -> list[Plan]:
         """Store what `uv add` and `poetry add` read, because they resolve for all environments.
 
-        `installs` has the plan of each task. Returns the wheels and the source archives for each.
-        uv reads the latter itself, even if the index has a metadata file.
+        `installs` has the plan of each task. Returns a plan for each with the files that are read.
+        uv reads a source archive itself, even if the index has a metadata file for it.
         """
         plans = []
         for task, install in zip(tasks, installs, strict=True):
@@ -260,15 +275,16 @@ class _Downloads:
             sources = tuple(file for file in files if file.kind == "sdist")
             plans.append(Plan(other_files=sources, for_metadata=wheels))
         self._client.store_metadata(Plan.sum(plans).for_metadata)
-        self.get(Plan.sum(plans).files)
+        self.download_missing(Plan.sum(plans).files)
         return plans
 
     def limits_of_locking(self, sources: Sequence[CandidateFile]) -> tuple[str, ...]:
         """Return a reason for each source archive whose dependencies a tool cannot just read."""
-        lacking, reasons = set(self.stored.missing(sources)), []
+        lacking = set(self.stored.missing(sources))
+        reasons = []
         for file in sources:
             if file in lacking:
-                reasons.append(f"{file.filename}: {self._errors.get(file.url, _NOT_STORED)}")
+                reasons.append(self._why_not_stored(file))
                 continue
             try:
                 with self.stored.for_file(file).opened(file) as path:
@@ -282,34 +298,40 @@ class _Downloads:
         """Wait until the node has stored what it has sent; return what it has failed to store."""
         return tuple(self._client.node.link.admin.post(END_COMMAND, since=since))
 
-    def mirror_hint(self) -> str:
-        """Return the advice for requests that could not reach PyPI; may be empty."""
-        return self._client.relay.mirror_hint()
+    def mirror_hint(self) -> str | None:
+        """Return the advice for requests that could not reach PyPI, if there were any."""
+        return self._client.relay.mirror_hint() or None
 
     def records_of(self, files: Iterable[CandidateFile]) -> dict[CandidateFile, FileRecord]:
-        """Return the files that are stored, and whose pages are."""
+        """Return the catalog's record of each file that is stored together with its page."""
         records = {}
         for file in files:
             # The node also sends files that it cannot keep, as on a full disk.
-            place = self.stored.for_file(file)
-            if place.has(file) and (record := place.record(file)):
+            index = self.stored.for_file(file)
+            if index.has(file) and (record := index.record(file)):
                 records[file] = record
         return records
 
-    def checked(self, plan: Plan, records: Mapping[CandidateFile, FileRecord]) -> Plan:
+    def check_files(self, plan: Plan, records: Mapping[CandidateFile, FileRecord]) -> Plan:
         """Add a concern for each file that has not arrived, or is blocked."""
         lacking = [file for file in plan.files if file not in records]
-        reasons = (f"{x.filename}: {self._errors.get(x.url, _NOT_STORED)}" for x in lacking)
-        return checked(plan.with_concerns(map(missing, reasons)), self.stored, lacking)
+        plan = plan.with_concerns(missing(self._why_not_stored(file)) for file in lacking)
+        return check_files(plan, self.stored, lacking)
 
-    def arrived(self, files: Iterable[CandidateFile], since: float) -> tuple[CandidateFile, ...]:
-        """Return what was downloaded. The planner may have got some `files` for their metadata."""
+    def _why_not_stored(self, file: CandidateFile) -> str:
+        reason = self._errors.get(file.url, "the node could not store it")
+        return f"{file.filename}: {reason}"
+
+    def downloaded_since(
+        self, files: Iterable[CandidateFile], since: float
+    ) -> tuple[CandidateFile, ...]:
+        """Return the downloaded files, with those that the planner has fetched for metadata."""
         failed = set(self.stored.missing(self._tried.values()))
         arrived = [file for file in self._tried.values() if file not in failed]
         for file in files:
-            new = self.stored.for_file(file).stored_since(file, since)
-            if new is not None:
-                arrived.append(new)
+            with_size = self.stored.for_file(file).stored_since(file, since)
+            if with_size is not None:
+                arrived.append(with_size)
         # A lock file and an index page may name one file by different URLs.
         by_key = {self.stored.for_file(file).key_of(file): file for file in arrived}
         return tuple(by_key.values())
@@ -327,14 +349,15 @@ def _connected(
     """Connect to the node. Raises UsageError if it would not keep one of the indexes."""
     claim.add([Home(settings.home).repositories.name])
     node = HomeNode(settings, ensure_current(settings))
-    upstream, known = index_root(node.upstream_url), node.served_index_urls()
-    # For the others that it knows, such as the public index, the node's own index stands in.
-    relayed = relayed_indexes(tasks, settings, {upstream}, lambda url: url in known - {upstream})
+    upstream = index_root(node.upstream_url)
+    # The node's own index stands in for these, such as for the public index behind a mirror.
+    replaced = node.served_index_urls() - {upstream}
+    relayed = relayed_indexes(tasks, settings, {upstream}, lambda url: url in replaced)
     credentials: dict[str, Login] = {}
     for task in tasks:
         credentials.update(task.needs.credentials)
-    if upstream and (of_upstream := split_credentials(node.upstream_url)[1]):
-        credentials.setdefault(upstream, Login(*of_upstream))
+    if upstream and (upstream_login := split_credentials(node.upstream_url)[1]):
+        credentials.setdefault(upstream, Login(*upstream_login))
     guard = login_guard(
         settings,
         cache_directory=Path(default_directory()),

@@ -24,7 +24,7 @@ from dpip.base.threads.workers import in_parallel
 from dpip.cli.output import Progress
 from dpip.client.run.failure import withheld_reason
 from dpip.features.prefetch.concerns import in_one_line
-from dpip.features.prefetch.stored.index import OWN
+from dpip.features.prefetch.stored.index import NODE_INDEX
 from dpip.home import Home
 from dpip.projects.sources import TreeReader
 from dpip.resolver import IndexConfig, RelayKind, ResolveCache, Resolver
@@ -57,10 +57,11 @@ ATTEMPTS = 3
 """Number of requests for a file whose transfer breaks off. The node resumes its own download."""
 
 
-class _CacheOfPages(ResolveCache):
+class _PageCache(ResolveCache):
     """The resolver's cache, so that an unchanged page is not sent and parsed again.
 
-    Metadata is kept for this command only: the node stores what it is asked for, and may lack it.
+    Metadata is cached for this command only. The node may lack it, and stores it only when it is
+    requested.
     """
 
     def __init__(self, path: Path) -> None:
@@ -77,10 +78,10 @@ class _CacheOfPages(ResolveCache):
 
 
 class PrefetchClient:
-    """Requests through the home's node. Indexes are named as in `stored/index.py`.
+    """Sends the requests of a prefetch through the home's node.
 
-    `credentials` are by index. Unless it is `quiet`, it shows its
-    progress.
+    Indexes are named as in `stored/index.py`, and `credentials` maps these names to logins.
+    Progress is shown unless `quiet` is set.
     """
 
     def __init__(
@@ -97,24 +98,24 @@ class PrefetchClient:
         self.relay = relay
         self._credentials = credentials
         self._stored = stored
-        self._reading = Progress("resolving", quiet=quiet, in_logs=True)
-        self._loading = Progress("downloading", unit="B", quiet=quiet, in_logs=True)
+        self._resolve_progress = Progress("resolving", quiet=quiet, in_logs=True)
+        self._download_progress = Progress("downloading", unit="B", quiet=quiet, in_logs=True)
         self._patience = Patience()
         self.login_guard = login_guard
         self._resolvers: dict[tuple[object, ...], Resolver] = {}
-        self._as_written: dict[str, str] = {}
-        """The URLs of archives with their credentials, which no plan has."""
+        self._urls_with_credentials: dict[str, str] = {}
+        """Maps the URL of an archive in a plan to the URL as the user has written it."""
 
     def close(self) -> None:
         """Close all connections, and remove the progress line."""
         for resolver in self._resolvers.values():
             resolver.close()
-        self._loading.close()
-        self._reading.close()
+        self._download_progress.close()
+        self._resolve_progress.close()
 
     def url_of(self, index: str) -> str:
         """Return the URL at which an index is asked."""
-        return self.node.index_url if index == OWN else index
+        return self.node.index_url if index == NODE_INDEX else index
 
     def resolver(
         self,
@@ -125,8 +126,8 @@ class PrefetchClient:
     ) -> Resolver:
         """Return a resolver that reads indexes through the node, and builds nothing.
 
-        It has the credentials of these and of `sources` only: it sends them to the whole
-        host. `links` are pages of --find-links.
+        The resolver gets the credentials of `indexes` and `sources` only, because it sends them to
+        the whole host. `links` are pages of --find-links.
         """
         key = indexes, sources, links, rule
         if key not in self._resolvers:
@@ -154,9 +155,9 @@ class PrefetchClient:
                 # This command has no such option, but obeys uv's settings.
                 best_match_setting="UV_INDEX_STRATEGY=unsafe-best-match",
             )
-            cache = _CacheOfPages(Home(self.node.settings.home).resolver_cache / FILE_NAME)
+            cache = _PageCache(Home(self.node.settings.home).resolver_cache / FILE_NAME)
             folder = Path(default_directory())
-            resolver = Resolver(config, cache, folder, time.time(), self._reading.show)
+            resolver = Resolver(config, cache, folder, time.time(), self._resolve_progress.show)
             resolver.transport.patience = self._patience
             self._resolvers[key] = resolver
         return self._resolvers[key]
@@ -165,14 +166,14 @@ class PrefetchClient:
         """Tell the node that a file is a requirement. Its `written` URL may have credentials."""
         self.relay.named_files.add_direct(file.url, file.sha256 or "")
         if split_credentials(written)[1]:
-            self._as_written[file.url] = written.partition("#")[0]
+            self._urls_with_credentials[file.url] = written.partition("#")[0]
 
     def store_link_page(self, url: str) -> None:
         """Let the node store a page of --find-links, if it can."""
         self.relay.named_files.add_link_pages([url])
         if archive_at(url).filename.endswith(ARCHIVE_SUFFIXES):
-            return  # It is no page, and is downloaded if it is needed.
-        transport = self.resolver((OWN,)).transport
+            return  # The URL is that of an archive, which is downloaded if it is needed.
+        transport = self.resolver((NODE_INDEX,)).transport
         if self.login_guard.missing_login(url, transport.credentials):
             return  # The resolver stops for that, and says why.
         with suppress(DpipError):
@@ -188,22 +189,24 @@ class PrefetchClient:
     ) -> ProjectPage | UnavailableFact:
         """Return a project from the indexes that a rule chooses; see `IndexView.page`."""
         try:
-            return _page(self.resolver(indexes, rule=rule), name, pinned)
+            return _fetch_page(self.resolver(indexes, rule=rule), name, pinned)
         except DpipError as error:
             return UnavailableFact("broken", in_one_line(error))
 
-    def why_withheld(self, projects: Sequence[str]) -> str:
-        """Return why the node withholds files of one of some projects; may be empty."""
+    def why_withheld(self, projects: Sequence[str]) -> str | None:
+        """Return why the node withholds files of any of the projects; None if it does not."""
         with suppress(DpipError):
             # The node answers from the stored pages.
             self.relay.wait_for_pages()
-            return withheld_reason(self.node.settings.home, projects)
-        return ""
+            return withheld_reason(self.node.settings.home, projects) or None
+        return None
 
     def store_metadata(self, wheels: Collection[CandidateFile]) -> None:
         """Let the node store the metadata of wheels, as far as it can. It keeps what is read."""
         self.relay.add_file_hosts(wheels)
-        readers = {file: self.resolver((file.index or OWN,)).readers.metadata for file in wheels}
+        readers = {
+            file: self.resolver((file.index or NODE_INDEX,)).readers.metadata for file in wheels
+        }
 
         def read(file: CandidateFile) -> None:
             # Installs do not need these wheels.
@@ -213,35 +216,40 @@ class PrefetchClient:
         in_parallel([partial(read, file) for file in wheels], MAX_TRANSFERS)
 
     def download(self, files: Sequence[CandidateFile]) -> dict[CandidateFile, str]:
-        """Let the node download files; return the errors."""
-        total, done = sum(file.size or 0 for file in files), dict.fromkeys(files, 0)
+        """Let the node download files; return the error message for each file that has failed."""
+        total = sum(file.size or 0 for file in files)
+        received = dict.fromkeys(files, 0)
         self.relay.add_file_hosts(files)
-        transports = {file: self.resolver((file.index or OWN,)).transport for file in files}
+        transports = {file: self.resolver((file.index or NODE_INDEX,)).transport for file in files}
 
-        def fetch(file: CandidateFile) -> str:
-            error, url = "", self._as_written.get(file.url, file.url)
+        def download_or_error(file: CandidateFile) -> str | None:
+            url = self._urls_with_credentials.get(file.url, file.url)
+            last_error = None
             for _ in range(ATTEMPTS):
-                done[file] = 0
+                received[file] = 0
                 try:
                     with transports[file].send(Request(url)) as response:
-                        # The node has answered, as for a blocked file, and would say the same
-                        # again.
                         if response.status != 200:
-                            return _reason(response)
+                            # A refusal, as for a blocked file, would only be repeated.
+                            return _error_message(response)
                         # The bytes are only counted: it is the node that stores the file.
                         for chunk in response.chunks():
-                            done[file] += len(chunk)
-                            self._loading.show(total, sum(done.values()), file.filename)
-                        return ""
-                except DpipError as broken:
-                    error = broken.message
-            return error
+                            received[file] += len(chunk)
+                            done = sum(received.values())
+                            self._download_progress.show(total, done, file.filename)
+                        return None
+                except DpipError as error:
+                    last_error = error.message
+            return last_error
 
-        errors = in_parallel([partial(fetch, file) for file in files], MAX_TRANSFERS)
-        return {file: why for file, why in zip(files, errors, strict=True) if why}
+        errors = in_parallel([partial(download_or_error, file) for file in files], MAX_TRANSFERS)
+        return {file: error for file, error in zip(files, errors, strict=True) if error}
 
 
-def _page(resolver: Resolver, name: str, pinned: Collection[str]) -> ProjectPage | UnavailableFact:
+def _fetch_page(
+    resolver: Resolver, name: str, pinned: Collection[str]
+) -> ProjectPage | UnavailableFact:
+    """Return the page of a project. If an index needs a login, only `pinned` hashes count."""
     try:
         while (page := resolver.facts.project(name)) is None:
             resolver.facts.fetch(FactRequest(projects=(name,)))
@@ -253,7 +261,7 @@ def _page(resolver: Resolver, name: str, pinned: Collection[str]) -> ProjectPage
     return page
 
 
-def _reason(response: Response) -> str:
+def _error_message(response: Response) -> str:
     """Return the message of an error response."""
     try:
         reported: ReportedError = json.loads(response.read(MAX_ERROR))

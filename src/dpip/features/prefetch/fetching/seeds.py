@@ -51,10 +51,13 @@ def fetch_seeds(
     for_this_home: bool = False,
 ) -> Seeds:
     """Fetch the newest seed packages for some machines. `excluded` are normalized names."""
-    remote, tasks = RemoteIncludes(offline=settings.offline), []
-    for each in {repr(each.target): each for each in machines}.values():
+    remote = RemoteIncludes(offline=settings.offline)
+    # A target cannot be hashed.
+    by_target = {repr(group.target): group for group in machines}
+    tasks = []
+    for group in by_target.values():
         for name in SEEDS:
-            task = _seed_task(name, each, remote)
+            task = _seed_task(name, group, remote)
             if task and name not in excluded:
                 tasks.append(replace(task, excluded=excluded))
     if not tasks:
@@ -62,12 +65,13 @@ def fetch_seeds(
     fetched = fetch(tasks, settings, claim, quiet=quiet, for_this_home=for_this_home)
     records = []
     for plan in fetched.plans:
-        if not any(each.is_problem for each in plan.concerns):
+        if not plan.has_problems:
             records += [fetched.catalog_entries[file] for file in plan.files]
     return Seeds(tuple(records), fetched.downloaded)
 
 
 def _seed_task(name: str, machines: Machines, remote: RemoteIncludes) -> InstallTask | None:
+    """Return the task that installs a seed package from wheels; None if there can be none."""
     project = project_of_requirement(name)
     try:
         needs = needs_of(project, machines.target, remote)

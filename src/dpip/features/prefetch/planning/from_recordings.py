@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING
 from dpip.features.prefetch.concerns import Concern, ConcernKind, missing, uncertain
 from dpip.features.prefetch.planning.locked import chosen_files
 from dpip.features.prefetch.planning.plan import PackageSet, Plan, PlannedPackage
-from dpip.features.prefetch.planning.required import (
+from dpip.features.prefetch.planning.requirements import (
     all_requirements,
     applying,
     combined,
@@ -27,8 +27,8 @@ from dpip.features.prefetch.planning.required import (
 )
 from dpip.features.prefetch.reading.advice import advice_to_lock
 from dpip.features.prefetch.reading.needs import Installer
-from dpip.features.prefetch.stored.index import OWN
-from dpip.features.prefetch.stored.offered import IndexOrder
+from dpip.features.prefetch.stored.index import NODE_INDEX
+from dpip.features.prefetch.stored.offered_packages import IndexOrder
 from dpip.projects.reader import is_project
 from dpip.projects.without_builds import LockedPackage
 from dpip.resolver.inputs import parse_dependency
@@ -41,7 +41,7 @@ from dpip.simple.routing import DEFAULT_SOURCE
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
-    from dpip.features.prefetch.planning.view import IndexView
+    from dpip.features.prefetch.planning.index_view import IndexView
     from dpip.features.prefetch.reading.needs import InstallTask
     from dpip.features.prefetch.recordings import RecordedFile, Trial, TriedPackage
     from dpip.resolver.search.facts import CandidateFile
@@ -49,46 +49,49 @@ if TYPE_CHECKING:
 _LEFT_TO_THE_TOOL = frozenset(
     {ConcernKind.UNSOLVED, ConcernKind.HIDDEN_DEPENDENCIES, ConcernKind.UNCERTAIN}
 )
-"""With these concerns, dpip does not know what gets installed, and a trial does."""
+"""The kinds of concerns with which only a trial knows what gets installed."""
 
 
 def with_recordings(plan: Plan, view: IndexView, task: InstallTask) -> Plan:
     """Return a plan together with the recordings of its task."""
-    recorded = _plan_files(view, task, plan)
-    if any(each.has_failed for each in task.recordings):
+    recorded = _plan_recorded_files(view, task, plan)
+    if any(recording.has_failed for recording in task.recordings):
         reason = "a recorded command has failed, so it may need more"
         plan = plan.with_concerns([uncertain(reason, _remedy(task))])
-    built, tried = set[str](), set[str]()
-    for recording in filter(
-        task.has_platform_and_python_of, (*task.recordings, *task.other_recordings)
-    ):
-        built.update(x.sha256 for x in recording.files if x.built_requires is not None)
+    built_hashes: set[str] = set()
+    tried_releases: set[str] = set()
+    for recording in (*task.recordings, *task.other_recordings):
+        if not task.has_platform_and_python_of(recording):
+            continue
+        built_hashes.update(file.sha256 for file in recording.built_files)
         if recording.trial:
             plan = _after_trial(plan, recording.trial, recorded, view, task)
-            tried.update(recording.trial.planned)
-    plan = _without_builds(plan, built) + recorded
-    if not plan.releases <= tried:
+            tried_releases.update(recording.trial.planned)
+    plan = _without_build_doubts(plan, built_hashes) + recorded
+    if not plan.releases <= tried_releases:
         # Without a lock file, the install may take a release that has come out since the trial.
-        return replace(plan, proved_by="")
+        return replace(plan, proved_by=None)
     return plan
 
 
-def _without_builds(plan: Plan, sources: Iterable[str]) -> Plan:
-    """Drop the concerns about builds that have run."""
-    known = set(sources)
-    return replace(plan, concerns=tuple(x for x in plan.concerns if x.source not in known))
+def _without_build_doubts(plan: Plan, sources: Iterable[str]) -> Plan:
+    """Drop the concerns about builds that have run. `sources` are as in `Concern.source`."""
+    built = set(sources)
+    remaining = tuple(concern for concern in plan.concerns if concern.source not in built)
+    return replace(plan, concerns=remaining)
 
 
-# The files
+# Planning the recorded files
 
 
-def _plan_files(view: IndexView, task: InstallTask, own: Plan) -> Plan:
+def _plan_recorded_files(view: IndexView, task: InstallTask, own_plan: Plan) -> Plan:
+    """Plan the files of a task's recordings. `own_plan` has the files that dpip has chosen."""
     files = task.recorded_files()
     for file in files:
         if file.index:
-            view.expect(file.name, _order_for(view, file))
+            view.request_early(file.name, _order_for(view, file))
     # The project may pin a release although it is yanked.
-    chosen_anyway = {file.filename for file in own.files}
+    chosen_anyway = {file.filename for file in own_plan.files}
     plans = []
     for file in files:
         if file.index:
@@ -114,16 +117,16 @@ def _plan_unlisted(view: IndexView, file: RecordedFile, task: InstallTask) -> Pl
 def _plan_listed(
     view: IndexView, file: RecordedFile, task: InstallTask, *, is_chosen: bool
 ) -> Plan:
+    """Plan a recorded file of an index. `is_chosen`: dpip's own plan has the file too."""
     page = _page_for(view, file)
-    listed = _entry_of(file, page)
+    listed = _entry_on_page(file, page)
     if listed is None or isinstance(page, UnavailableFact):
         reason = f"{file.filename} was recorded, but {_why_gone(view, file, page)}"
         return _plan_without_file(reason, task)
 
     # A trial with 3.9.18 also counts for 3.9.1, but some of its files may not.
-    is_tried = not task.project.is_additions and any(
-        map(task.has_platform_and_python_of, task.recordings)
-    )
+    has_matching_recording = any(map(task.has_platform_and_python_of, task.recordings))
+    is_tried = has_matching_recording and not task.project.is_additions
     if is_tried and not task.target.admits_python(listed.requires_python):
         reason = f"{file.filename} was recorded, but requires Python {listed.requires_python}"
         remedy = f"drop the recording with `{task.project.forget_command()}`"
@@ -133,8 +136,8 @@ def _plan_listed(
         # A command may install for any Python, but a trial was for one.
         if not task.project.is_additions and task.target.rank(file.filename) is None:
             files.clear()
-        in_its_place = chosen_files(LockedPackage(file.name, file.version), page, task)
-        files.update(each for each in in_its_place if each.kind == "wheel")
+        for_this_task = chosen_files(LockedPackage(file.name, file.version), page, task)
+        files.update(chosen for chosen in for_this_task if chosen.kind == "wheel")
     plan = Plan((PlannedPackage(file.name, file.version, frozenset(files)),))
     if listed.yanked is None or file.was_yanked or is_chosen:
         return plan
@@ -146,33 +149,40 @@ def _plan_listed(
 
 
 def _order_for(view: IndexView, file: RecordedFile) -> IndexOrder:
+    """Return the index on which to look a recorded file up."""
     if view.stored.routes.source_of(file.name) != DEFAULT_SOURCE:
-        return IndexOrder((OWN,))  # The name has one source, wherever it once came from.
+        return IndexOrder((NODE_INDEX,))  # The name has one source, wherever it once came from.
     return IndexOrder((view.stored.index_at(file.index),))
 
 
 def _page_for(view: IndexView, file: RecordedFile) -> ProjectPage | UnavailableFact:
+    """Return the page that should list a recorded file."""
     order = _order_for(view, file)
     page = view.page(file.name, file.version, order, [file.sha256])
-    if isinstance(page, UnavailableFact) and page.cause != "not-found" and order.urls != (OWN,):
+    if (
+        isinstance(page, UnavailableFact)
+        and page.cause != "not-found"
+        and order.urls != (NODE_INDEX,)
+    ):
         # The password for an extra index may have been in the command, which is not kept.
         return view.stored_page(file.name, file.version, order)
     return page
 
 
-def _entry_of(file: RecordedFile, page: ProjectPage | UnavailableFact) -> CandidateFile | None:
+def _entry_on_page(file: RecordedFile, page: ProjectPage | UnavailableFact) -> CandidateFile | None:
     if isinstance(page, UnavailableFact):
         return None
     for number, version in enumerate(page.versions):
         if parse_version(version) != parse_version(file.version):
             continue
-        for each in page.files[number]:
-            if each.filename == file.filename and each.sha256 in {None, file.sha256}:
-                return each
+        for entry in page.files[number]:
+            if entry.filename == file.filename and entry.sha256 in {None, file.sha256}:
+                return entry
     return None
 
 
 def _why_gone(view: IndexView, file: RecordedFile, page: ProjectPage | UnavailableFact) -> str:
+    """Return the end of a sentence that says why a recorded file is not on its page."""
     if why := view.why_withheld(file.name):
         return f"is no longer offered: {why}"
     if view.stored.routes.source_of(file.name) != DEFAULT_SOURCE:
@@ -207,10 +217,11 @@ class _Proof(enum.Enum):
 
     FAILED = enum.auto()
     SOME_BUILDS = enum.auto()
-    """It has left out extras or groups."""
+    """The trial has left out extras or groups, so it settles only the builds that it has run."""
     ALL_BUILDS = enum.auto()
-    """It has had another commit of a branch, or other indexes, and so other dependencies."""
+    """The trial had another commit or other indexes: it settles builds, but proves no install."""
     CONFIRMS = enum.auto()
+    """The trial settles all builds, and proves that dpip's own solution installs offline."""
     REPLACES = enum.auto()
     """dpip's own solution cannot be relied on, so the environment of the trial takes its place."""
 
@@ -218,17 +229,18 @@ class _Proof(enum.Enum):
 def _proof_of(trial: Trial, plan: Plan, task: InstallTask) -> _Proof:
     if trial.failure:
         return _Proof.FAILED
-    if not trial.has_everything and not _is_only_way_to_read(task):
+    if not trial.has_everything and not _is_readable_only_by_trial(task):
         return _Proof.SOME_BUILDS
-    has_moved = any(each.commit not in trial.commits for each in plan.commits)
-    if has_moved or task.needs.installer is Installer.UV_PIP_TOO:
+    has_branch_moved = any(recorded.commit not in trial.commits for recorded in plan.commits)
+    if has_branch_moved or task.needs.installer is Installer.UV_PIP_TOO:
         return _Proof.ALL_BUILDS
-    return _Proof.REPLACES if _knows_better(trial, plan) else _Proof.CONFIRMS
+    return _Proof.REPLACES if _overrules_plan(trial, plan) else _Proof.CONFIRMS
 
 
 def _after_trial(
     plan: Plan, trial: Trial, recorded: Plan, view: IndexView, task: InstallTask
 ) -> Plan:
+    """Return a plan with what a trial proves about it. `recorded` has the trial's files."""
     proved = replace(plan, proved_by=trial.command)
     match _proof_of(trial, plan, task):
         case _Proof.FAILED:
@@ -236,9 +248,9 @@ def _after_trial(
         case _Proof.SOME_BUILDS:
             return _after_partial_trial(plan, trial, task)
         case _Proof.ALL_BUILDS:
-            return _without_builds(plan, trial.sources)
+            return _without_build_doubts(plan, trial.sources)
         case _Proof.CONFIRMS:
-            return _without_builds(proved, trial.sources)
+            return _without_build_doubts(proved, trial.sources)
         case _Proof.REPLACES:
             return _replaced_by_trial(proved, trial, recorded, view, task)
 
@@ -246,12 +258,14 @@ def _after_trial(
 def _replaced_by_trial(
     plan: Plan, trial: Trial, recorded: Plan, view: IndexView, task: InstallTask
 ) -> Plan:
+    """Return a plan in which the environment of a trial replaces dpip's own solution."""
     tried = _as_installed(trial, plan, recorded, task)
     settled = {*_LEFT_TO_THE_TOOL, ConcernKind.UNBUILT}
-    concerns = [each for each in plan.concerns if each.kind not in settled]
-    # Of its own choices, only the repositories remain. The recording has the rest.
+    concerns = [concern for concern in plan.concerns if concern.kind not in settled]
+    # Of dpip's own choices, only the repositories remain. The recording has the rest.
     packages = tuple(package for package in plan.packages if not package.files)
-    if trial.command.startswith("pip ") and any(is_prerelease(x.version) for x in trial.installed):
+    has_prerelease = any(is_prerelease(package.version) for package in trial.installed)
+    if trial.has_run_pip and has_prerelease:
         # The trial has run with a new pip. Only dpip's own choices include those of an old one.
         packages = plan.packages
     if not trial.has_everything:
@@ -263,13 +277,16 @@ def _replaced_by_trial(
         packages=packages,
         sets=tried.sets,
         local_packages=tried.local_packages,
-        concerns=(*concerns, *tried.concerns, *_about_new_releases(trial, view, task)),
+        concerns=(*concerns, *tried.concerns, *_doubts_about_new_releases(trial, view, task)),
     )
 
 
-def _about_new_releases(trial: Trial, view: IndexView, task: InstallTask) -> Iterator[Concern]:
+def _doubts_about_new_releases(
+    trial: Trial, view: IndexView, task: InstallTask
+) -> Iterator[Concern]:
     """Yield a doubt for each release that the tool may take now, but could not in the trial."""
-    installed, limits = set(map(_release, trial.installed)), list(_known_limits(trial, task))
+    installed = set(map(_release, trial.installed))
+    limits = list(_known_limits(trial, task))
     locked = {package.name for package in task.needs.lock.packages}
     remedy = _remedy(task)
     if not task.machines.is_this_platform:
@@ -285,30 +302,36 @@ def _about_new_releases(trial: Trial, view: IndexView, task: InstallTask) -> Ite
 
 
 def _known_limits(trial: Trial, task: InstallTask) -> Iterator[Requirement]:
+    """Yield the requirements of a project, and of the packages that its trial has installed."""
     if task.needs.requirements:
         yield from all_requirements(task.needs.requirements.everything, ())
-    for each in trial.installed:
+    for package in trial.installed:
         extras: tuple[str, ...] = ()
-        if each.name == trial.package and trial.has_everything:
+        if package.name == trial.package and trial.has_everything:
             extras = trial.extras
-        yield from applying(map(parse_dependency, each.requires), extras, task.target)
+        yield from applying(map(parse_dependency, package.requires), extras, task.target)
 
 
 def _newer_versions(
     file: RecordedFile, limits: Iterable[Requirement], view: IndexView, task: InstallTask
 ) -> Iterator[str]:
+    """Yield the versions above that of a recorded file which `limits` and pip would allow."""
     page, taken = _page_for(view, file), parse_version(file.version)
     if isinstance(page, UnavailableFact) or taken is None:
         return
     wanted = combined(file.name, [*limits, Requirement(file.name, f">{taken.public}")])
     # pip's setting `pre` holds for builds and for the install alike.
-    has_setting = task.needs.limits.build_releases.allows_prereleases(file.name)
+    allows_prereleases = task.needs.limits.build_releases.allows_prereleases(file.name)
     for version in matching_versions(wanted, page, task.target):
-        if has_setting or NEWEST_PIP.allows_prereleases(wanted) or not is_prerelease(version):
+        if (
+            allows_prereleases
+            or NEWEST_PIP.allows_prereleases(wanted)
+            or not is_prerelease(version)
+        ):
             yield version
 
 
-def _is_only_way_to_read(task: InstallTask) -> bool:
+def _is_readable_only_by_trial(task: InstallTask) -> bool:
     """Return whether a project has hidden dependencies, and no tool that could lock them."""
     if task.needs.has_concern(ConcernKind.NO_LOCK):
         return False
@@ -316,36 +339,37 @@ def _is_only_way_to_read(task: InstallTask) -> bool:
 
 
 def _after_failed_trial(plan: Plan, trial: Trial, task: InstallTask) -> Plan:
+    """Return a plan with a doubt that says why its trial has failed."""
     if task.excluded and not trial.command:
-        # It has tried to install the excluded packages too, so it says nothing about the rest.
+        # The trial has installed the excluded packages too, so it says nothing about the rest.
         return plan
     remedy = f"{_remedy(task)} once that is fixed, or `{task.project.forget_command()}`"
     requirements = task.needs.requirements
     if trial.command and requirements and requirements.universal is not None:
-        # It has failed only offline, where the tool had to lock for all other platforms too.
+        # The trial has failed only offline, where the tool had to lock for all other platforms too.
         remedy = f"{advice_to_lock(task.project.path)}, so that it need not resolve offline"
     return plan.with_concerns([uncertain(f"--build has failed: {trial.failure}", remedy)])
 
 
 def _after_partial_trial(plan: Plan, trial: Trial, task: InstallTask) -> Plan:
     """Drop the concerns about those builds that an install without the extras has run."""
-    names = {each.name for each in trial.installed}
+    names = {package.name for package in trial.installed}
     names.update(build.folder.resolve().name for build in task.needs.builds)
-    sources = {each.source for each in plan.concerns if each.package in names}
-    return _without_builds(plan, sources.intersection(trial.sources))
+    sources = {concern.source for concern in plan.concerns if concern.package in names}
+    return _without_build_doubts(plan, [source for source in trial.sources if source in sources])
 
 
-def _knows_better(trial: Trial, plan: Plan) -> bool:
-    """Return whether dpip's own solution cannot be relied on."""
-    kinds = {each.kind for each in plan.concerns}
+def _overrules_plan(trial: Trial, plan: Plan) -> bool:
+    """Return whether dpip's own solution cannot be relied on, so that a trial counts instead."""
+    kinds = {concern.kind for concern in plan.concerns}
     if kinds & {*_LEFT_TO_THE_TOOL, ConcernKind.OUTDATED_LOCK}:
         return True
-    # The tool may have rejected a source archive for what it has found out about it.
-    in_question = {each.package for each in plan.concerns if each.source in trial.sources}
+    # The tool may have rejected a source archive for what its build has shown.
+    in_doubt = {concern.package for concern in plan.concerns if concern.source in trial.sources}
     installed = set(map(_release, trial.installed))
-    for each in plan.sets:
-        for package in each.packages:
-            if package.files and package.name in in_question and _release(package) not in installed:
+    for package_set in plan.sets:
+        for package in package_set.packages:
+            if package.files and package.name in in_doubt and _release(package) not in installed:
                 return True
     return False
 
@@ -363,33 +387,35 @@ def _as_installed(trial: Trial, plan: Plan, recorded: Plan, task: InstallTask) -
         sets.append(production.sets[0]._replace(is_production=True))
         concerns += production.concerns
     elif (names := _production_names(trial, task)) is not None:
-        packages = tuple(each for each in sets[0].packages if each.name in names)
+        packages = tuple(package for package in sets[0].packages if package.name in names)
         sets.append(PackageSet(packages, is_production=True))
-    places, local = plan.local_packages, everything.local_packages
-    if len(local) > len(places):
-        # Only the trial has found some of them, and it has recorded names, but no paths.
-        known = {trial.package, *(normalize(Path(each).resolve().name) for each in places)}
-        places += tuple(f"the path of {name}" for name in local if name not in known)
-    return Plan(sets=tuple(sets), local_packages=places, concerns=concerns)
+    paths, local_names = plan.local_packages, everything.local_packages
+    if len(local_names) > len(paths):
+        # Only the trial has found some local packages, and it has recorded names, but no paths.
+        known = {trial.package, *(normalize(Path(path).resolve().name) for path in paths)}
+        paths += tuple(f"the path of {name}" for name in local_names if name not in known)
+    return Plan(sets=tuple(sets), local_packages=paths, concerns=concerns)
 
 
 def _environment(
     installed: Iterable[TriedPackage], plan: Plan, recorded: Plan, task: InstallTask
 ) -> Plan:
     """Return a plan with one set for what a run has installed, and its local packages by name."""
-    fetched = {file.name for each in task.recordings for file in each.files}
+    fetched = {file.name for recording in task.recordings for file in recording.files}
     subdirectories = {package.name: package.subdirectory for package in plan.packages}
+    with_files = [package for package in recorded.packages if package.files]
     packages, local, concerns = [], [], []
-    for each in installed:
-        if each.name in task.excluded or each.is_from_git:
+    for tried in installed:
+        if tried.name in task.excluded or tried.is_from_git:
             continue
-        same = [x for x in recorded.packages if x.files and _release(x) == _release(each)]
-        if same:
-            packages += [x._replace(subdirectory=subdirectories.get(x.name, "")) for x in same]
-        elif each.is_local or each.name not in fetched:
-            local.append(each.name)
+        same_release = [package for package in with_files if _release(package) == _release(tried)]
+        if same_release:
+            subdirectory = subdirectories.get(tried.name, "")
+            packages += [package._replace(subdirectory=subdirectory) for package in same_release]
+        elif tried.is_local or tried.name not in fetched:
+            local.append(tried.name)
         elif not recorded.concerns:
-            concerns.append(missing(f"{each.name} {each.version} has no wheel for this platform"))
+            concerns.append(missing(f"{tried.name} {tried.version} has no wheel for this platform"))
     sets = (PackageSet(tuple(packages)),)
     return Plan(sets=sets, local_packages=tuple(local), concerns=tuple(concerns))
 
@@ -400,9 +426,9 @@ def _production_names(trial: Trial, task: InstallTask) -> set[str] | None:
     Returns None if the project has no extras or groups, or if dpip cannot tell them apart.
     """
     requirements, lock = task.needs.requirements, task.needs.lock
-    local = [Requirement(each.name) for each in trial.installed if each.is_local]
+    local = [Requirement(package.name) for package in trial.installed if package.is_local]
     if requirements and requirements.production:
-        given = [each.requirement for each in requirements.production.request.requirements]
+        given = [line.requirement for line in requirements.production.request.requirements]
         return _required_by([*given, *local], trial, task)
     if lock.production is not None:
         given = [Requirement(package.name) for package in lock.production]
@@ -410,15 +436,15 @@ def _production_names(trial: Trial, task: InstallTask) -> set[str] | None:
     if not is_project(task.project.path):
         return None
 
-    # If it has extras or groups, only the trial has seen them.
+    # If the project has extras or groups, only the trial has seen them.
     if trial.package:
         given = [Requirement(trial.package)]
     elif requirements:
-        given = [*local, *(each.requirement for each in requirements.everything.requirements)]
+        given = [*local, *(line.requirement for line in requirements.everything.requirements)]
     else:
         return None
     names = _required_by(given, trial, task)
-    if trial.extras or any(each.name not in names for each in trial.installed):
+    if trial.extras or any(package.name not in names for package in trial.installed):
         return names
     return None
 
@@ -426,7 +452,7 @@ def _production_names(trial: Trial, task: InstallTask) -> set[str] | None:
 def _required_by(given: Iterable[Requirement], trial: Trial, task: InstallTask) -> set[str]:
     """Return the names of some requirements, and of all that they have brought into a trial."""
     waiting = list(applying(given, (), task.target))
-    requires = {each.name: each.requires for each in trial.installed}
+    requires = {package.name: package.requires for package in trial.installed}
     seen = set()
     while waiting:
         wanted = waiting.pop()
@@ -434,4 +460,4 @@ def _required_by(given: Iterable[Requirement], trial: Trial, task: InstallTask) 
             seen.add(wanted)
             more = map(parse_dependency, requires.get(wanted.name, ()))
             waiting += applying(more, wanted.extras, task.target)
-    return {each.name for each in seen}
+    return {requirement.name for requirement in seen}

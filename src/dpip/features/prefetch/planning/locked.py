@@ -15,12 +15,12 @@ from dpip.base.http.urls import index_root, without_credentials
 from dpip.base.secrets.url_secrets import hide_secrets
 from dpip.features.prefetch import platforms
 from dpip.features.prefetch.concerns import Concern, ConcernKind, missing
+from dpip.features.prefetch.planning.index_view import order_for_locked
 from dpip.features.prefetch.planning.plan import PackageSet, Plan, PlannedPackage, by_filename
-from dpip.features.prefetch.planning.view import order_for_locked
 from dpip.features.prefetch.planning.wheel_pythons import wheel_pythons
-from dpip.features.prefetch.reading.pythons import without_stand_ins
+from dpip.features.prefetch.reading.pythons import shown_version
 from dpip.features.prefetch.stored.index import project_for_hash
-from dpip.features.prefetch.stored.offered import IndexOrder
+from dpip.features.prefetch.stored.offered_packages import IndexOrder
 from dpip.projects.lookup import tool_of
 from dpip.projects.upgrades import advice_to_upgrade
 from dpip.projects.without_builds import not_fetched
@@ -34,8 +34,8 @@ from dpip.tools.uv import UV
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
 
+    from dpip.features.prefetch.planning.index_view import IndexView
     from dpip.features.prefetch.planning.repositories import GitDependencies
-    from dpip.features.prefetch.planning.view import IndexView
     from dpip.features.prefetch.reading.needs import InstallTask
     from dpip.projects.without_builds import LockedPackage
     from dpip.resolver.search.facts import CandidateFile
@@ -55,16 +55,17 @@ def plan_lock(view: IndexView, git: GitDependencies, task: InstallTask) -> Plan:
         elif package.is_archive:
             plans[package] = _plan_archive(view, package, task)
         elif package.url:
-            plans[package] = _lacking(package, not_fetched(package.url))
+            plans[package] = _plan_of_missing(package, not_fetched(package.url))
         else:
             plans[package] = _plan_listed(view, package, pages[package], task)
 
     if tool_of(task.project.path) is UV:
-        archives = (x for x in lock.unselected_archives if x.name not in task.excluded)
-        plans |= {package: _plan_archive(view, package, task) for package in archives}
+        for package in lock.unselected_archives:
+            if package.name not in task.excluded:
+                plans[package] = _plan_archive(view, package, task)
 
     def planned(packages: Iterable[LockedPackage]) -> tuple[PlannedPackage, ...]:
-        return Plan.sum(plans[each] for each in packages if each in plans).packages
+        return Plan.sum(plans[package] for package in packages if package in plans).packages
 
     sets = [PackageSet(planned(packages), name) for name, packages in lock.alternatives.items()]
     if not sets:
@@ -72,9 +73,9 @@ def plan_lock(view: IndexView, git: GitDependencies, task: InstallTask) -> Plan:
     if lock.production is not None:
         sets.append(PackageSet(planned(lock.production), is_production=True))
     limited = [
-        found
+        pythons
         for package, page in pages.items()
-        for found in wheel_pythons(package, page, task.target)
+        for pythons in wheel_pythons(package, page, task.target)
     ]
     return replace(Plan.sum(plans.values()), sets=tuple(sets), wheel_pythons=tuple(limited))
 
@@ -89,7 +90,8 @@ def files_with_other_metadata(view: IndexView, task: InstallTask) -> Iterator[Ca
         if isinstance(page, ProjectPage) and package.version in page.versions:
             files = page.files[page.versions.index(package.version)]
             wheels = [file for file in files if file.kind == "wheel"]
-            yield from sorted(wheels or files, key=lambda file: file.upload_time or 0)[:1]
+            by_upload_time = sorted(wheels or files, key=lambda file: file.upload_time or 0)
+            yield from by_upload_time[:1]
 
 
 def wheels_beside_sources(
@@ -101,8 +103,10 @@ def wheels_beside_sources(
     """
     if tool_of(task.project.path) is not UV:
         return
-    wanted = task.needs.requirements
-    formats = (wanted.everything if wanted else task.needs.limits).formats
+    if task.needs.requirements:
+        formats = task.needs.requirements.everything.formats
+    else:
+        formats = task.needs.limits.formats
     for package in plan.packages:
         if formats.allows_wheels(package.name):
             continue
@@ -127,18 +131,25 @@ def chosen_files(
     return chosen
 
 
-def _lacking(package: LockedPackage, why: str) -> Plan:
+def _plan_of_missing(package: LockedPackage, why: str) -> Plan:
+    """Return a plan that has only the reason why a locked package cannot be fetched."""
     release = f"{package.name} {package.version}".strip()
     return Plan(concerns=(missing(f"{release}: {why}"),))
 
 
 def _plan_archive(view: IndexView, package: LockedPackage, task: InstallTask) -> Plan:
-    # uv leaves the credentials of a URL in pyproject.toml.
-    written = re.findall(_WITH_CREDENTIALS, text_of(task.project.folder / PROJECT_FILE))
-    url = next((x for x in written if without_credentials(x) == package.url), package.url)
-    file = view.archive_at(url, package.hashes)
-    inside = package.subdirectory or fragment(package.url).get("subdirectory", "")
-    return Plan((PlannedPackage(package.name, package.version, frozenset([file]), inside),))
+    """Plan a package that is locked to the URL of an archive."""
+    file = view.archive_at(_with_credentials(package.url, task), package.hashes)
+    subdirectory = package.subdirectory or fragment(package.url).get("subdirectory", "")
+    return Plan((PlannedPackage(package.name, package.version, frozenset([file]), subdirectory),))
+
+
+def _with_credentials(url: str, task: InstallTask) -> str:
+    """Return a locked URL with its credentials, which uv leaves in pyproject.toml."""
+    for written in re.findall(_WITH_CREDENTIALS, text_of(task.project.folder / PROJECT_FILE)):
+        if without_credentials(written) == url:
+            return str(written)
+    return url
 
 
 def _plan_listed(
@@ -147,7 +158,7 @@ def _plan_listed(
     """Plan the files that the tool may ask for, as far as the node offers them."""
     choices = _page_of_lock(package) or page
     if isinstance(choices, UnavailableFact):
-        return _lacking(package, choices.detail)
+        return _plan_of_missing(package, choices.detail)
     formats = task.needs.limits.formats
     listed: dict[str, CandidateFile] = {}
     if isinstance(page, ProjectPage):
@@ -166,17 +177,17 @@ def _plan_listed(
     if offered and not lacking:
         return plan
     if isinstance(page, UnavailableFact):
-        return plan + _lacking(package, page.detail)
+        return plan + _plan_of_missing(package, page.detail)
     if lacking and view.is_offline:
-        return plan + _lacking(package, f"{lacking[0].filename} is not stored")
+        return plan + _plan_of_missing(package, f"{lacking[0].filename} is not stored")
     why = _why_no_file(view, package, page, task)
     if not offered and view.why_withheld(package.name):
         # A package without files would be checked against the same rules once more.
-        return _lacking(package, why)
-    own = locked_files(package, choices, task.target, formats)
-    if not own or own[0] in lacking:
-        return plan + _lacking(package, why)
-    # Those machines could not install it with a network either.
+        return _plan_of_missing(package, why)
+    for_target = locked_files(package, choices, task.target, formats)
+    if not for_target or for_target[0] in lacking:
+        return plan + _plan_of_missing(package, why)
+    # Only other machines want the lacking files, and they would fail with a network too.
     return plan.with_concerns(
         Concern(ConcernKind.OTHER_MACHINES, f"other machines ask for {file.filename}: {why}")
         for file in lacking
@@ -193,7 +204,7 @@ def _why_no_file(
     view: IndexView, package: LockedPackage, page: ProjectPage, task: InstallTask
 ) -> str:
     """Return why the page of a locked package has no file that an installer would choose."""
-    python = without_stand_ins(task.target.python, task.target)
+    python = shown_version(task.target.python)
     if why := view.why_withheld(package.name):
         return f"no such file is offered for Python {python}; {why}"
     index = index_root(package.index)
@@ -211,7 +222,7 @@ def _page_of_lock(package: LockedPackage) -> ProjectPage | None:
     """Return the files of a lock that has their URLs. Its tool then reads no page."""
     if not all(file.url for file in package.files):
         return None
-    files = (File(each.filename, each.url, {"sha256": each.sha256}) for each in package.files)
+    files = (File(file.filename, file.url, {"sha256": file.sha256}) for file in package.files)
     return linked_project(package.name, files)
 
 
@@ -230,22 +241,24 @@ def _pages(
             pages[package] = UnavailableFact("broken", f"dpip cannot follow its index {index}")
         else:
             orders[package] = order_for_locked(view.stored, task.needs, package.index)
-            view.expect(package.name, orders[package])
+            view.request_early(package.name, orders[package])
     for package, order in orders.items():
-        pages[package] = _page(view, package, order, task)
+        pages[package] = _page_on_indexes(view, package, order, task)
     return pages
 
 
-def _index_not_followed(package: LockedPackage, task: InstallTask) -> str:
-    """Return a package's index if dpip cannot ask it, as when its host is a variable; else ""."""
+def _index_not_followed(package: LockedPackage, task: InstallTask) -> str | None:
+    """Return a package's index if dpip cannot ask it, as when its host is a variable."""
     indexes = task.needs.indexes
     # Such a lock file does not say which of the project's indexes a package is from.
     if indexes.is_for_locked and not (indexes.urls and package.index):
-        return next(iter(indexes.not_followed), "")
-    return "" if index_root(package.index) else hide_secrets(package.index)
+        return next(iter(indexes.not_followed), None)
+    if package.index and not index_root(package.index):
+        return hide_secrets(package.index)
+    return None
 
 
-def _page(
+def _page_on_indexes(
     view: IndexView, package: LockedPackage, order: IndexOrder, task: InstallTask
 ) -> ProjectPage | UnavailableFact:
     """Return the page of a package. Supplemental indexes are asked only if the others lack it."""

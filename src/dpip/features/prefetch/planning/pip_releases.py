@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dpip.features.prefetch.concerns import Concern
-from dpip.features.prefetch.planning.required import all_requirements, combined, is_prerelease
+from dpip.features.prefetch.planning.requirements import all_requirements, combined, is_prerelease
 from dpip.resolver import Solution, UserRequirement
 from dpip.resolver.search.facts import Requirement, is_pin
 
@@ -32,7 +32,7 @@ MAX_SEARCHES = 50
 
 @dataclass(frozen=True, slots=True)
 class SearchAsPip:
-    """One request. `search` runs the resolver, and returns a solution or why there is none."""
+    """Solves one request by pip's rules. `search` runs the resolver once."""
 
     request: ResolveRequest
     search: Callable[[ResolveRequest], Solution | Concern]
@@ -49,49 +49,56 @@ class SearchAsPip:
             if with_named != lenient:
                 lenient = with_named
                 continue
-            refused = next((x for x in solution.pins if self._is_refused(x, solution.pins)), None)
+            refused = next(
+                (pin for pin in solution.pins if self._is_refused(pin, solution.pins)), None
+            )
             if refused is None:
                 return solution
-            if self._takes_only_final(self._wanted(refused.name, solution.pins)):
+            if self._takes_only_final(self._requirement_on(refused.name, solution.pins)):
                 strict = _only_final(strict, refused.name)
-            blamed = self._to_blame(refused, solution.pins)
+            blamed = self._pin_to_exclude(refused, solution.pins)
             exclusion = UserRequirement(Requirement(blamed.name, f"!={blamed.version}"))
             lenient = replace(lenient, constraints=(*lenient.constraints, exclusion))
         if strict != self.request:
             # This also rules out hundreds of nightly builds at once.
             return SearchAsPip(strict, self.search, self.pip).solve()
-        # Its reason names the yanks, and not constraints that the user has never written.
+        # This search fails with a reason that names the yanks, and not the added exclusions.
         return self.search(replace(strict, releases=lenient.releases))
 
     def _is_refused(self, pin: Pin, pins: Sequence[Pin]) -> bool:
+        """Return whether pip would refuse a pin of a solution, as yanked or as a pre-release."""
         is_yanked = pin.file.yanked is not None
         if pin.url or not (is_yanked or is_prerelease(pin.version)):
             return False
-        wanted = self._wanted(pin.name, pins)
+        wanted = self._requirement_on(pin.name, pins)
         if is_yanked and not is_pin(wanted):
             return True
         return is_prerelease(pin.version) and self._takes_only_final(wanted)
 
-    def _to_blame(self, refused: Pin, pins: Sequence[Pin]) -> Pin:
-        """Return a release for whose requirement pip finds nothing, or else the refused one.
+    def _pin_to_exclude(self, refused: Pin, pins: Sequence[Pin]) -> Pin:
+        """Return the pin to exclude: one whose requirement pip cannot meet, or else `refused`.
 
-        That one has to stay allowed if possible, since an older release of the other may pin it.
+        `refused` stays allowed if possible, because an older release of its dependent may pin it.
         """
         for pin in pins:
-            if refused.name in pin.requires and not self._finds(self._wanted(refused.name, [pin])):
+            if refused.name in pin.requires and not self._has_candidate(
+                self._requirement_on(refused.name, [pin])
+            ):
                 return pin
         return refused
 
-    def _wanted(self, name: str, pins: Sequence[Pin]) -> Requirement:
+    def _requirement_on(self, name: str, pins: Sequence[Pin]) -> Requirement:
+        """Return all that the request and some pins demand of a package, as one requirement."""
         return combined(name, all_requirements(self.request, pins))
 
-    def _finds(self, wanted: Requirement) -> bool:
+    def _has_candidate(self, wanted: Requirement) -> bool:
         """Return whether pip has any release to try for a requirement."""
         if self._takes_only_final(wanted):
             return self._has_match(wanted, _only_final(self.request, wanted.name))
         return self._has_match(wanted, self.request)
 
     def _takes_only_final(self, wanted: Requirement) -> bool:
+        """Return whether pip considers no pre-release for a requirement."""
         if self.request.releases.allows_prereleases(wanted.name):
             return False
         if self.pip.allows_prereleases(wanted):
@@ -102,7 +109,8 @@ class SearchAsPip:
         return self._has_match(wanted, _only_final(with_yanked, wanted.name))
 
     def _has_match(self, wanted: Requirement, options: ResolveRequest) -> bool:
-        # By a search, because only the resolver knows which index may be asked for this name.
+        """Return whether any release meets a requirement, under the options of a request."""
+        # This takes a search: only the resolver knows which index may be asked for this name.
         given = (UserRequirement(wanted),)
         alone = replace(options, requirements=given, no_dependencies=True, require_hashes=False)
         return isinstance(self.search(alone), Solution)
@@ -111,13 +119,17 @@ class SearchAsPip:
 def _with_named_prereleases(
     request: ResolveRequest, pins: Sequence[Pin], pip: PipRules
 ) -> ResolveRequest:
-    releases, names = request.releases, set()
-    for each in all_requirements(request, pins):
-        if releases.allows_prereleases(each.name) is None and pip.allows_prereleases(each):
-            names.add(each.name)
+    """Allow pre-releases of the packages whose requirements make pip consider them."""
+    releases = request.releases
+    names = set()
+    for requirement in all_requirements(request, pins):
+        is_undecided = releases.allows_prereleases(requirement.name) is None
+        if is_undecided and pip.allows_prereleases(requirement):
+            names.add(requirement.name)
     return replace(request, releases=replace(releases, every=releases.every | names))
 
 
 def _only_final(request: ResolveRequest, name: str) -> ResolveRequest:
+    """Return a request that allows only final releases of a package."""
     releases = request.releases
     return replace(request, releases=replace(releases, final=releases.final | {name}))

@@ -25,9 +25,9 @@ class PlannedPackage(NamedTuple):
 
     name: str
     version: str
-    """Empty if a lock file has only the URL of an archive, or if only a build can tell it."""
+    """Empty if it is unknown, as in `LockedPackage` and `RecordedFile`, from which it comes."""
     files: frozenset[CandidateFile]
-    """Empty for one from git."""
+    """Empty for a package from git, whose files are in `Plan.other_files`."""
     subdirectory: str = ""
     """The folder of the project in an archive by URL; empty for the root."""
 
@@ -36,10 +36,10 @@ class PackageSet(NamedTuple):
     """The packages that are installed together. By default, those of all extras and groups."""
 
     packages: tuple[PlannedPackage, ...]
-    alternative: str = ""
-    """If extras or groups exclude each other: the one that is chosen."""
+    alternative: str | None = None
+    """The extra or group of this set, if the project's extras or groups exclude each other."""
     is_production: bool = False
-    """Whether it is without any extra or group."""
+    """Whether the set is that of an install without any extra or group."""
 
 
 class RecordedCommit(NamedTuple):
@@ -57,13 +57,13 @@ class Plan:
     packages: tuple[PlannedPackage, ...] = ()
     """All releases, also those for builds and for newer systems."""
     other_files: tuple[CandidateFile, ...] = ()
-    """Those of git repositories and of Python itself."""
+    """The files of git repositories, and the archives of Python itself."""
     for_metadata: tuple[CandidateFile, ...] = ()
     """The wheels of which only the metadata is stored."""
     sets: tuple[PackageSet, ...] = ()
-    """What ends up in an environment."""
+    """The packages that end up in an environment, for each way to install the project."""
     local_packages: tuple[str, ...] = ()
-    """The paths of what ends up there too, but comes from this machine."""
+    """The paths of the packages that are installed from this machine."""
     concerns: tuple[Concern, ...] = ()
     commits: tuple[RecordedCommit, ...] = ()
     builds: tuple[BuildNeeds, ...] = ()
@@ -75,10 +75,15 @@ class Plan:
     """What a build backend may ask for, but no index has."""
     wheel_pythons: tuple[WheelPythons, ...] = ()
     """The locked packages that have wheels only for some versions of Python."""
-    proved_by: str = ""
+    proved_by: str | None = None
     """The command of a trial install that has succeeded without the network."""
     on_team_node: tuple[str, ...] = ()
-    """After `--check`: the files that a member has yet to get from its team's snapshots."""
+    """The files that `--check` has found only in the snapshots on the team server."""
+
+    @property
+    def has_problems(self) -> bool:
+        """Whether any concern is a problem, and not just a doubt."""
+        return any(concern.is_problem for concern in self.concerns)
 
     @property
     def needs_login(self) -> bool:
@@ -90,19 +95,19 @@ class Plan:
         """Return the plan that has everything of some parts."""
         parts = list(plans)
         return cls(
-            packages=_united(each.packages for each in parts),
-            other_files=_united(each.other_files for each in parts),
-            for_metadata=_united(each.for_metadata for each in parts),
-            sets=_united(each.sets for each in parts),
-            local_packages=_united(each.local_packages for each in parts),
-            concerns=_united(each.concerns for each in parts),
-            commits=_united(each.commits for each in parts),
-            builds=_united(each.builds for each in parts),
-            looked_up=_united(each.looked_up for each in parts),
-            left_out=_united(each.left_out for each in parts),
-            not_offered=_united(each.not_offered for each in parts),
-            wheel_pythons=_united(part.wheel_pythons for part in parts),
-            proved_by=max((each.proved_by for each in parts), default=""),
+            packages=_merged(part.packages for part in parts),
+            other_files=_merged(part.other_files for part in parts),
+            for_metadata=_merged(part.for_metadata for part in parts),
+            sets=_merged(part.sets for part in parts),
+            local_packages=_merged(part.local_packages for part in parts),
+            concerns=_merged(part.concerns for part in parts),
+            commits=_merged(part.commits for part in parts),
+            builds=_merged(part.builds for part in parts),
+            looked_up=_merged(part.looked_up for part in parts),
+            left_out=_merged(part.left_out for part in parts),
+            not_offered=_merged(part.not_offered for part in parts),
+            wheel_pythons=_merged(part.wheel_pythons for part in parts),
+            proved_by=max((part.proved_by for part in parts if part.proved_by), default=None),
         )
 
     def __add__(self, other: Plan) -> Plan:
@@ -110,25 +115,27 @@ class Plan:
 
     def with_concerns(self, concerns: Iterable[Concern]) -> Plan:
         """Return the same plan with more concerns."""
-        return replace(self, concerns=_united([self.concerns, concerns]))
+        return replace(self, concerns=_merged([self.concerns, concerns]))
 
     @property
     def unbuilt_sources(self) -> tuple[str, ...]:
         """The `Concern.source` of each build that may need more."""
-        return tuple(each.source for each in self.concerns if each.source)
+        return tuple(concern.source for concern in self.concerns if concern.source)
 
     @property
     def releases(self) -> set[str]:
-        """All its packages, as in "lamp 1.0"."""
-        return {f"{each.name} {each.version}" for each in self.packages}
+        """All packages, as in "lamp 1.0". Trials store these strings, so their form must stay."""
+        return {f"{package.name} {package.version}" for package in self.packages}
 
     @property
     def files(self) -> list[CandidateFile]:
         """All files, in the order of their names."""
-        return by_filename(set(self.other_files).union(*(each.files for each in self.packages)))
+        of_packages = (package.files for package in self.packages)
+        return by_filename(set(self.other_files).union(*of_packages))
 
 
-def _united(groups: Iterable[Iterable[_Item]]) -> tuple[_Item, ...]:
+def _merged(groups: Iterable[Iterable[_Item]]) -> tuple[_Item, ...]:
+    """Return the items of all groups in their order, each only once."""
     return tuple(dict.fromkeys(chain.from_iterable(groups)))
 
 

@@ -15,16 +15,16 @@ from dpip.base.errors import DpipError
 from dpip.base.http.urls import index_root, without_credentials
 from dpip.features.prefetch.concerns import unbuilt, unsolved
 from dpip.features.prefetch.planning.from_recordings import with_recordings
+from dpip.features.prefetch.planning.index_view import order_for_solving
 from dpip.features.prefetch.planning.locked import plan_lock
 from dpip.features.prefetch.planning.plan import Plan, by_filename
 from dpip.features.prefetch.planning.repositories import GitDependencies
 from dpip.features.prefetch.planning.solver import ToolSolver
-from dpip.features.prefetch.planning.solving import RequirementsPlanner
-from dpip.features.prefetch.planning.view import order_for_solving
+from dpip.features.prefetch.planning.unlocked import RequirementsPlanner
 from dpip.features.prefetch.planning.wheel_pythons import wheel_pythons
 from dpip.features.prefetch.reading.pythons import shown_path
-from dpip.features.prefetch.stored.index import OWN
-from dpip.features.prefetch.stored.offered import OfferedPackages
+from dpip.features.prefetch.stored.index import NODE_INDEX
+from dpip.features.prefetch.stored.offered_packages import OfferedPackages
 from dpip.projects.build_needs import (
     KNOWN_REQUIREMENTS,
     build_files_in_archive,
@@ -43,11 +43,11 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Mapping
 
     from dpip.features.prefetch.concerns import Concern
+    from dpip.features.prefetch.planning.index_view import IndexView
     from dpip.features.prefetch.planning.plan import PlannedPackage
-    from dpip.features.prefetch.planning.view import IndexView
     from dpip.features.prefetch.planning.wheel_pythons import WheelPythons
     from dpip.features.prefetch.reading.needs import InstallTask, Requirements
-    from dpip.features.prefetch.stored.offered import IndexOrder
+    from dpip.features.prefetch.stored.offered_packages import IndexOrder
     from dpip.features.prefetch.stored.repositories import StoredRepositories
     from dpip.projects.build_needs import BuildNeeds
     from dpip.resolver.search.facts import CandidateFile
@@ -73,22 +73,25 @@ class Planner:
 
         local_projects = [build.folder for build in needs.builds]
         plan = Plan(
-            local_packages=tuple(map(_as_argument, (*needs.local_archives, *local_projects))),
+            local_packages=tuple(map(_as_pip_argument, (*needs.local_archives, *local_projects))),
             builds=tuple(build.needs for build in needs.builds),
             looked_up=tuple(name for name in needs.linked if name not in task.excluded),
             concerns=(*needs.concerns, *self._read_link_pages(order)),
         )
         if needs.requirements:
             plan += requirements.plan_project(needs.requirements)
-            plan += Plan(wheel_pythons=tuple(self._of_pins(needs.requirements, plan, order, task)))
+            pythons = self._wheel_pythons_of_pins(needs.requirements, plan, order, task)
+            plan += Plan(wheel_pythons=tuple(pythons))
         elif needs.has_packages:
             plan += plan_lock(self._view, git, task)
         plan = self._with_builds(plan, requirements)
         self._store_answers(plan.looked_up, order)
         if self._view.is_offline:
             # Only the home needs such pages. A snapshot answers for every index.
-            plan = plan.with_concerns(self._about_unanswered(plan.looked_up, order))
-        return plan if plan.needs_login else with_recordings(plan, self._view, task)
+            plan = plan.with_concerns(self._concerns_about_unanswered(plan.looked_up, order))
+        if plan.needs_login:
+            return plan
+        return with_recordings(plan, self._view, task)
 
     def store_answers_for_locking(self, task: InstallTask) -> None:
         """Store the "not found" of the indexes that uv asks in vain when it locks again.
@@ -100,7 +103,7 @@ class Planner:
             return
         order = order_for_solving(self._stored, task.needs)
         # uv looks a package of --find-links up on all indexes too, but not one of a flat index.
-        declared = {index_root(each.url) for each in project_indexes(task.project.folder)}
+        declared = {index_root(named.url) for named in project_indexes(task.project.folder)}
         link_pages = set(map(index_root, order.link_pages)) - declared
         names = set()
         for package in (*lock.packages, *lock.others):
@@ -112,26 +115,27 @@ class Planner:
                 names.add(package.name)
         self._store_answers(names - task.excluded, order)
 
-    def _of_pins(
+    def _wheel_pythons_of_pins(
         self, wanted: Requirements, plan: Plan, order: IndexOrder, task: InstallTask
     ) -> Iterator[WheelPythons]:
-        """Yield the Pythons of the releases that are pinned with `==`, as pip-compile writes."""
+        """Yield the Pythons for which the `==` pins, as from pip-compile, have wheels."""
         # Most releases have a wheel for all Pythons, which shows without their pages.
-        for_all = {
+        pure_releases = {
             (package.name, package.version)
             for package in plan.packages
             if any(file.filename.endswith("py3-none-any.whl") for file in package.files)
         }
-        for given in wanted.everything.requirements:
-            pin = given.requirement
+        for line in wanted.everything.requirements:
+            pin = line.requirement
             version = pin.specifier.removeprefix("==")
-            if (pin.name, version) in for_all:
+            if (pin.name, version) in pure_releases:
                 continue
             if parse_version(version) and task.target.matches(pin.marker):
                 page = self._view.stored_page(pin.name, version, order)
                 yield from wheel_pythons(LockedPackage(pin.name, version), page, task.target)
 
     def _read_link_pages(self, order: IndexOrder) -> Iterator[Concern]:
+        """Store the pages of --find-links; offline, yield a concern for each that is missing."""
         for url in order.link_pages:
             self._view.store_link_page(url)
             if self._view.is_offline and self._stored.urls.links_on(url) is None:
@@ -141,19 +145,19 @@ class Planner:
         """Add what the builds of a plan require. That may have to be built as well."""
         order = requirements.order
         if not order.link_pages:
-            # dpip does not look for these in a folder of --find-links, so an index stands in.
+            # dpip seeks no build requirements in a folder of --find-links, so an index stands in.
             requirements = replace(requirements, order=order._replace(has_only_links=False))
         locked: set[PlannedPackage] = set()
         if requirements.task.needs.lock.packages:
             locked.update(plan.packages)
-        opened: set[PlannedPackage] = set()
+        inspected: set[PlannedPackage] = set()
         planned: dict[BuildNeeds, Plan] = {}
         while True:
             for package in plan.packages:
-                if package not in opened:
-                    opened.add(package)
+                if package not in inspected:
+                    inspected.add(package)
                     for file in self._stored_sources(package):
-                        plan += self._build_of(package, file, is_locked=package in locked)
+                        plan += self._plan_source_build(package, file, is_locked=package in locked)
                         plan = plan.with_concerns(requirements.task.needs.concerns_of_builds)
             waiting = [build for build in plan.builds if build not in planned]
             if not waiting:
@@ -169,9 +173,11 @@ class Planner:
             if build.plugin_groups
             and not any(self._may_be_plugin(package, build) for package in environment.packages)
         }
-        return replace(plan, concerns=tuple(x for x in plan.concerns if x.build not in harmless))
+        remaining = tuple(concern for concern in plan.concerns if concern.build not in harmless)
+        return replace(plan, concerns=remaining)
 
     def _may_be_plugin(self, package: PlannedPackage, build: BuildNeeds) -> bool:
+        """Return whether a build may load a package as a plugin. In doubt, it may."""
         if package.name in KNOWN_REQUIREMENTS:
             return False
         file = next(iter(by_filename(package.files)), None)
@@ -187,28 +193,35 @@ class Planner:
         sources = {file for file in package.files if file.kind == "sdist"}
         return by_filename(sources.difference(self._stored.missing(sources)))
 
-    def _build_of(self, package: PlannedPackage, file: CandidateFile, *, is_locked: bool) -> Plan:
+    def _plan_source_build(
+        self, package: PlannedPackage, file: CandidateFile, *, is_locked: bool
+    ) -> Plan:
         """Return a plan with the build of a stored source archive, as far as its files tell."""
-        place, name = self._stored.for_file(file), file.filename
+        index, name = self._stored.for_file(file), file.filename
         try:
-            with place.opened(file) as path:
+            with index.opened(file) as path:
                 build = build_needs(build_files_in_archive(path, name), name, sourced=None)
-                doubt = build.doubt
-                is_in_doubt = doubt and not build.plugin_groups
-                if not (is_in_doubt or is_locked) and static_metadata(path, name) is None:
-                    doubt = f"the dependencies of {name} are known only after a build"
+                # A doubt about plugins may be dropped later, so it must not hide this one.
+                has_lasting_doubt = build.doubt and not build.plugin_groups
+                has_hidden_dependencies = (
+                    not (has_lasting_doubt or is_locked) and static_metadata(path, name) is None
+                )
         except DpipError as error:
             return Plan(concerns=(unsolved(error.message),))
+
+        build_in_doubt = None
         if package.subdirectory:
-            doubt = (
+            reason = (
                 f"{package.name} is in a subdirectory of its archive, whose build requirements dpip"
                 " does not read"
             )
-        if not doubt:
+        elif has_hidden_dependencies:
+            reason = f"the dependencies of {name} are known only after a build"
+        elif build.doubt:
+            reason, build_in_doubt = build.doubt, build
+        else:
             return Plan(builds=(build,))
-        concern = unbuilt(
-            doubt, package.name, place.sha256_of(file), build if doubt == build.doubt else None
-        )
+        concern = unbuilt(reason, package.name, index.sha256_of(file), build_in_doubt)
         return Plan(builds=(build,), concerns=(concern,))
 
     def _store_answers(self, looked_up: Iterable[str], order: IndexOrder) -> None:
@@ -216,9 +229,11 @@ class Planner:
         for index, names in self._unanswered(looked_up, order):
             self._view.store_answers(index, names)
 
-    def _about_unanswered(self, looked_up: Iterable[str], order: IndexOrder) -> Iterator[Concern]:
+    def _concerns_about_unanswered(
+        self, looked_up: Iterable[str], order: IndexOrder
+    ) -> Iterator[Concern]:
         for index, names in self._unanswered(looked_up, order):
-            shown = index.replace(OWN, "the index")
+            shown = "the index" if index == NODE_INDEX else index
             yield unsolved(f"the answer of {shown} about {', '.join(names)} is not stored")
 
     def _unanswered(
@@ -233,7 +248,9 @@ class Planner:
         stored = self._stored
         self._view.wait_for_pages()
         # For a routed name, the node answers without asking the tool's indexes.
-        names = sorted(x for x in looked_up if stored.routes.source_of(x) == DEFAULT_SOURCE)
+        names = sorted(
+            name for name in looked_up if stored.routes.source_of(name) == DEFAULT_SOURCE
+        )
         if order.has_other_sources:
             names = [name for name in names if not stored.own.has_other_source(name)]
         offered = OfferedPackages(stored, order)
@@ -247,7 +264,7 @@ class Planner:
                 yield index, lacking
 
 
-def _as_argument(path: Path) -> str:
+def _as_pip_argument(path: Path) -> str:
     """Return a path for `pip install`, such as ./src/time. Plain `time` would be looked up."""
     path = shown_path(path.resolve())
     if path.is_absolute() or path == Path():

@@ -23,7 +23,7 @@ from dpip.base.http.urls import index_root, without_credentials
 from dpip.base.system.names import subdirectory_in
 from dpip.features.prefetch.concerns import missing, unbuilt, unsolved
 from dpip.features.prefetch.planning.plan import Plan, PlannedPackage, RecordedCommit
-from dpip.features.prefetch.planning.required import all_requirements, git_requirements
+from dpip.features.prefetch.planning.requirements import all_requirements, git_requirements
 from dpip.features.prefetch.planning.solver import lists_everything
 from dpip.features.prefetch.reading.needs import Installer
 from dpip.projects.build_needs import build_files, build_needs
@@ -56,31 +56,32 @@ _TOO_MANY = Plan(concerns=(missing(f"it has more than {MAX_REQUIRED} git depende
 
 
 class _Checkout(NamedTuple):
-    """A project in a repository. After an error, there is only a plan with that concern."""
+    """The plan for a project in a repository. After an error, `project` is None."""
 
     plan: Plan
     project: ProjectFolder | None = None
-    commit: str = ""
+    commit: str | None = None
 
 
-class _Followed(NamedTuple):
-    """A requirement on a repository, with the name of its package if that is known."""
+class _GitPackage(NamedTuple):
+    """What a requirement on a git repository has led to."""
 
     plan: Plan
     name: str
+    """The name of the package. As in a `Requirement`, it is empty if it is not known."""
     dependencies: tuple[Requirement, ...] = ()
     sources: tuple[PackageSource, ...] = ()
-    """Those that its project names for them, if the tool obeys these."""
+    """The sources that the repository's project names for its dependencies, if they are obeyed."""
 
 
-class FromGit(NamedTuple):
-    """A request after its git requirements were followed."""
+class RequestWithGit(NamedTuple):
+    """A request after its git requirements were followed, and the plan for these."""
 
     plan: Plan
     request: ResolveRequest
-    """With their dependencies. It may still ask for their own names, which no index must hear."""
+    """The request with the git packages' dependencies. Only `for_solver` may go to an index."""
     followed: dict[str, str]
-    """The URL of each of their packages."""
+    """The URL of each package that was followed to its repository."""
     limits: dict[str, str]
     """The URLs in overrides and constraints, which count only once their package is required."""
 
@@ -95,10 +96,18 @@ class FromGit(NamedTuple):
     def by_url(self, pins: Sequence[Pin]) -> Iterator[Requirement]:
         """Yield what a solution needs from a URL: further packages, or extras of followed ones."""
         urls = self.limits | self.followed
-        for each in self.wanted(pins):
-            if each.name in urls and (each.extras or each.name not in self.followed):
-                yield Requirement(each.name, extras=each.extras, url=urls[each.name])
-        yield from (x for x in git_requirements(pins, self.request) if x.name not in self.limits)
+        for requirement in self.wanted(pins):
+            if requirement.name in urls and (
+                requirement.extras or requirement.name not in self.followed
+            ):
+                yield Requirement(
+                    requirement.name, extras=requirement.extras, url=urls[requirement.name]
+                )
+        yield from (
+            requirement
+            for requirement in git_requirements(pins, self.request)
+            if requirement.name not in self.limits
+        )
 
 
 class GitDependencies:
@@ -108,91 +117,98 @@ class GitDependencies:
         self._repositories = repositories
         self._task = task
         self._checkouts: dict[tuple[GitSource, str], _Checkout] = {}
-        self._shown = {source.project for source in task.needs.shown_repositories}
-        """The dependencies that a command finds by itself (`client/git/named.py`)."""
+        self._visible_repositories = {source.project for source in task.needs.shown_repositories}
+        """The repositories that a command finds by itself (`client/git/named.py`)."""
         self.for_other_targets: list[Requirement] = []
-        """The dependencies of the repositories so far whose marker does not apply."""
+        """The requirements of the repositories read so far whose marker excludes the target."""
 
     def plan_locked(self, package: LockedPackage, locked: LockedRepository) -> Plan:
         """Return the plan for a package of a lock file."""
         source = self._with_credentials(GitSource(locked.url, locked.commit))
-        self._shown.add(source.project)
+        self._visible_repositories.add(source.project)
         plan, project, _ = self._checkout(package.name, source, locked.subdirectory)
         version = package.version
         if project and not version:
             version = project.version
         return replace(plan, packages=(PlannedPackage(package.name, version, frozenset()),))
 
-    def follow(self, selection: InstallRequest) -> FromGit:
+    def follow(self, selection: InstallRequest) -> RequestWithGit:
         """Return the plan for git requirements, and a request that has their dependencies too."""
-        request, waiting = selection.request, list(dict.fromkeys(selection.repositories))
-        plan, urls, added = Plan(), dict[str, str](), []
-        sources, withheld = list(request.sources), set[str]()
-        for wanted in waiting:  # grows meanwhile
+        request = selection.request
+        waiting = list(dict.fromkeys(selection.repositories))
+        plan = Plan()
+        urls: dict[str, str] = {}
+        added: list[UserRequirement] = []
+        sources = list(request.sources)
+        withheld: set[str] = set()
+        for wanted in waiting:  # The list grows during the loop.
             if len(waiting) > MAX_REQUIRED:
                 plan += _TOO_MANY
                 break
-            followed = self._follow(wanted)
-            plan += followed.plan
-            if followed.name:
-                urls.setdefault(followed.name, wanted.url)
-            for each in followed.dependencies:
-                if each.url.startswith("git+"):
-                    if each not in waiting:
-                        waiting.append(each)
+            package = self._follow(wanted)
+            plan += package.plan
+            if package.name:
+                urls.setdefault(package.name, wanted.url)
+            for dependency in package.dependencies:
+                if dependency.url.startswith("git+"):
+                    if dependency not in waiting:
+                        waiting.append(dependency)
                     continue
                 # The sources of the user's own project come first.
-                named = sources_of(each.name, (*request.sources, *followed.sources))[:1]
-                if why := self._why_not_followed(each, named):
-                    plan = plan.with_concerns([unsolved(f"{followed.name}: {why}")])
-                    withheld.add(each.name)
-                else:
-                    added.append(UserRequirement(each, f"the repository of {followed.name}"))
-                    sources += (x for x in named if x.index and x not in sources)
+                named = sources_of(dependency.name, (*request.sources, *package.sources))[:1]
+                if reason := self._why_not_followed(dependency, named):
+                    plan = plan.with_concerns([unsolved(f"{package.name}: {reason}")])
+                    withheld.add(dependency.name)
+                    continue
+                added.append(UserRequirement(dependency, f"the repository of {package.name}"))
+                sources += [source for source in named if source.index and source not in sources]
         if not lists_everything(request):
             request = structs.replace(request, requirements=(*request.requirements, *added))
-        # Another package may require such a name too, and an index may have a stranger's.
+        # Another package may require a withheld name too, and an index may have a stranger's.
         request = request_without(structs.replace(request, sources=tuple(sources)), withheld)
         # The first limit on a name counts.
-        limits = {each.name: each.url for each in reversed(selection.limits_by_url)}
-        return FromGit(plan, request, urls, limits)
+        limits = {limit.name: limit.url for limit in reversed(selection.limits_by_url)}
+        return RequestWithGit(plan, request, urls, limits)
 
-    def _why_not_followed(self, wanted: Requirement, sources: Sequence[PackageSource]) -> str:
-        """Return why dpip cannot get a repository's dependency from its place; "" if it can."""
+    def _why_not_followed(
+        self, wanted: Requirement, sources: Sequence[PackageSource]
+    ) -> str | None:
+        """Return why dpip cannot get a repository's dependency from its source; None if it can."""
         if wanted.url:
-            return "" if index_root(wanted.url) else not_fetched(wanted.url)
+            return None if index_root(wanted.url) else not_fetched(wanted.url)
         for source in sources:
             if source.problem:
                 return f"dpip cannot follow the source of {wanted.name}: {source.problem}"
+            if not source.index:
+                continue
             # The node is told of a command's indexes before any repository is read.
-            if source.index and index_root(source.index) not in index_roots(
-                self._task.index_urls()
-            ):
+            if index_root(source.index) not in index_roots(self._task.index_urls()):
                 return (
                     f"it takes {wanted.name} from the index {without_credentials(source.index)},"
                     " which your project does not name; lock the project with its own tool"
                 )
-        return ""
+        return None
 
-    def _follow(self, wanted: Requirement) -> _Followed:
+    def _follow(self, wanted: Requirement) -> _GitPackage:
+        """Check out the repository of a requirement, and read what its project requires."""
         source = GitSource.of_requirement(wanted.url)
         label = wanted.name or source.name
         if label in self._task.excluded:
-            return _Followed(Plan(), wanted.name)
+            return _GitPackage(Plan(), wanted.name)
         subdirectory = fragment(wanted.url).get("subdirectory", "")
         plan, project, commit = self._checkout(label, source, subdirectory)
-        if project is None:
-            return _Followed(plan, wanted.name)
+        if project is None or commit is None:
+            return _GitPackage(plan, wanted.name)
         package = PlannedPackage(wanted.name or project.name or label, project.version, frozenset())
         plan = replace(plan, packages=(package,))
         try:
-            return _Followed(plan, *self._dependencies(project, wanted))
+            return _GitPackage(plan, *self._dependencies(project, wanted))
         except DynamicProject:
             reason = f"the dependencies of {label} are known only after a build"
             concern = unbuilt(reason, label, commit)
         except DpipError as error:
             concern = unsolved(f"{label}: {error.message}")
-        return _Followed(plan.with_concerns([concern]), wanted.name)
+        return _GitPackage(plan.with_concerns([concern]), wanted.name)
 
     def _dependencies(
         self, project: ProjectFolder, wanted: Requirement
@@ -204,23 +220,24 @@ class GitDependencies:
         sources: tuple[PackageSource, ...] = ()
         if self._task.needs.installer is not Installer.PIP_INSTALL:
             with_extras = for_extras(sources_of_project(project, {}), wanted.extras)
-            sources = tuple(each for each in with_extras if target.matches(each.marker))
+            sources = tuple(source for source in with_extras if target.matches(source.marker))
         tool = tool_of(self._task.project.path)
         if tool.project_file and tool is not UV:
             # poetry, pdm and pipenv ask only the indexes of the user's own project.
-            sources = tuple(each for each in sources if each.url)
-        urls = {each.name: each.url for each in sources}
-        # As in `all = ["lamp[led]"]` among the extras of lamp.
+            sources = tuple(source for source in sources if source.url)
+        urls = {source.name: source.url for source in sources}
+        # A project may require itself, as in `all = ["lamp[led]"]` among the extras of lamp.
         urls[name] = wanted.url
-        found = []
+        dependencies = []
         for extra in ("", *wanted.extras):
-            for given in by_extra.get(extra, ()):
-                each = given.requirement
-                if target.matches(each.marker):
-                    found.append(structs.replace(each, url=each.url or urls.get(each.name, "")))
+            for line in by_extra.get(extra, ()):
+                requirement = line.requirement
+                if target.matches(requirement.marker):
+                    url = requirement.url or urls.get(requirement.name, "")
+                    dependencies.append(structs.replace(requirement, url=url))
                 else:
-                    self.for_other_targets.append(each)
-        return name, tuple(found), sources
+                    self.for_other_targets.append(requirement)
+        return name, tuple(dependencies), sources
 
     def _with_credentials(self, source: GitSource) -> GitSource:
         """Return a locked source with the credentials that uv leaves in pyproject.toml."""
@@ -230,6 +247,7 @@ class GitDependencies:
         return source
 
     def _checkout(self, name: str, source: GitSource, subdirectory: str) -> _Checkout:
+        """Return a project in a repository, which is read only once. Errors become concerns."""
         key = source, subdirectory
         if key in self._checkouts:
             return self._checkouts[key]
@@ -237,27 +255,28 @@ class GitDependencies:
         if len(self._checkouts) >= MAX_REQUIRED + len(self._task.needs.lock.packages):
             return _Checkout(_TOO_MANY)
         try:
-            self._checkouts[key] = self._read(name, source, subdirectory)
+            self._checkouts[key] = self._read_checkout(name, source, subdirectory)
         except (DpipError, OSError) as error:
             concern = missing(f"{name}: the git repository {source.plain_url}: {error}")
             self._checkouts[key] = _Checkout(Plan(concerns=(concern,)))
         return self._checkouts[key]
 
-    def _read(self, name: str, source: GitSource, subdirectory: str) -> _Checkout:
+    def _read_checkout(self, name: str, source: GitSource, subdirectory: str) -> _Checkout:
         """Plan the files of a repository, and the build of its project."""
         revision = self._repositories.revision(source)
         project = project_in(self._repositories.tree(revision), subdirectory)
         texts = build_files(project.folder, project.files)
         build = build_needs(texts, name)
         plan = Plan(other_files=revision.files, builds=(build,))
-        if source.project not in self._shown:
+        if source.project not in self._visible_repositories:
             plan += Plan(other_files=(self._repositories.indirect_record(source),))
         if not source.commit:
             plan += Plan(commits=(RecordedCommit(source, revision.commit, revision.is_earlier),))
         if build.doubt:
             plan = plan.with_concerns([unbuilt(build.doubt, name, revision.commit)])
-        # A command searches these files of each repository that it gets.
-        self._shown.update(each.project for each in sources_in(texts.get(PROJECT_FILE, "")))
+        # A command also finds the repositories in the pyproject.toml of each one that it gets.
+        required = sources_in(texts.get(PROJECT_FILE, ""))
+        self._visible_repositories.update(other.project for other in required)
         return _Checkout(plan, project, revision.commit)
 
 

@@ -21,7 +21,7 @@ from dpip.base.http.urls import index_root
 from dpip.base.packages.requires_python import RequiresPython
 from dpip.features.prefetch.concerns import Concern, ConcernKind, in_one_line, unsolved
 from dpip.features.prefetch.planning.pip_releases import SearchAsPip
-from dpip.features.prefetch.planning.required import (
+from dpip.features.prefetch.planning.requirements import (
     all_requirements,
     applying,
     git_requirements,
@@ -37,10 +37,10 @@ from dpip.resolver.markers.environment import Target
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
 
-    from dpip.features.prefetch.planning.view import IndexView, OnReading
+    from dpip.features.prefetch.planning.index_view import IndexView, OnReading
     from dpip.features.prefetch.reading.needs import InstallTask
     from dpip.features.prefetch.recordings import RecordedFile
-    from dpip.features.prefetch.stored.offered import IndexOrder
+    from dpip.features.prefetch.stored.offered_packages import IndexOrder
     from dpip.resolver import Explanation, Pin, ResolveRequest
     from dpip.resolver.search.facts import Dependencies
     from dpip.resolver.stored import PipRules
@@ -49,16 +49,18 @@ MAX_AMENDMENTS = 50
 
 
 class _TargetOfPip(Target, frozen=True):
-    """Unlike uv and the resolver, pip obeys the upper bounds in Requires-Python."""
+    """A target that obeys upper bounds in Requires-Python, as pip does and uv does not."""
 
     def admits_python(self, requires_python: str) -> bool:
         return RequiresPython.parse(requires_python).admits_as_pip(self.python)
 
 
 class _Search(NamedTuple):
+    """The outcome of one run of the resolver."""
+
     result: Solution | Concern
     from_git: set[str]
-    """The names that any metadata which it has read requires from a git repository."""
+    """The names that are required from a git repository by any metadata that the run has read."""
 
 
 class ToolSolver:
@@ -75,15 +77,17 @@ class ToolSolver:
 
         `pip` counts only if the tool is pip.
         """
-        indexes = task.needs.indexes.not_followed
-        if request.requirements and indexes and not task.needs.indexes.no_index:
+        not_followed = task.needs.indexes.not_followed
+        if request.requirements and not_followed and not task.needs.indexes.no_index:
             # Any name may be a private one there, and another index may have a stranger's.
-            return unsolved(f"dpip cannot follow the index {indexes[0]}, so it asks no other one")
+            return unsolved(
+                f"dpip cannot follow the index {not_followed[0]}, so it asks no other one"
+            )
         if order.rule == PIP_RULE.rule:
             request = replace(request, target=_TargetOfPip(*astuple(request.target)))
         amended = request
         for _ in range(MAX_AMENDMENTS):
-            solution = self._by_rule(request_without(amended, task.excluded), order, pip)
+            solution = self._solve_as_tool(request_without(amended, task.excluded), order, pip)
             if isinstance(solution, Concern):
                 return solution
             tried = amended
@@ -97,7 +101,7 @@ class ToolSolver:
         """Return whether the indexes are known to lack a project."""
         return self._view.is_absent(name, order)
 
-    def _by_rule(
+    def _solve_as_tool(
         self, request: ResolveRequest, order: IndexOrder, pip: PipRules
     ) -> Solution | Concern:
         if order.rule == PIP_RULE.rule:
@@ -105,6 +109,7 @@ class ToolSolver:
         return self._without_git(request, order)
 
     def _without_git(self, request: ResolveRequest, order: IndexOrder) -> Solution | Concern:
+        """Solve a request without the packages that other packages require from git."""
         # Each search may get further, to metadata that requires more from git.
         left_out: set[str] = set()
         search = first = self._search(request, order)
@@ -114,19 +119,25 @@ class ToolSolver:
         if isinstance(search.result, Concern):
             return first.result
         # A name may have been from a release that was not chosen.
-        needed = {each.name for each in git_requirements(search.result.pins, request)}
+        needed = {requirement.name for requirement in git_requirements(search.result.pins, request)}
         return self._search(request_without(request, needed), order).result
 
     def _search(self, request: ResolveRequest, order: IndexOrder) -> _Search:
+        """Run the resolver, unless it has run with the same request and indexes before."""
         key = repr(request), order
         if key not in self._searches:
             read: list[Dependencies] = []
-            result = self._result(request, order, read.extend)
-            names = {x.name for each in read for x in each.requires if x.url.startswith("git+")}
+            result = self._run_resolver(request, order, read.extend)
+            names = {
+                requirement.name
+                for metadata in read
+                for requirement in metadata.requires
+                if requirement.url.startswith("git+")
+            }
             self._searches[key] = _Search(result, names)
         return self._searches[key]
 
-    def _result(
+    def _run_resolver(
         self, request: ResolveRequest, order: IndexOrder, on_reading: OnReading
     ) -> Solution | Concern:
         needs_build = False
@@ -151,7 +162,7 @@ class ToolSolver:
 
 def lists_everything(request: ResolveRequest) -> bool:
     """Return whether a request has hashes. It then has to name all dependencies itself."""
-    return any(each.hashes for each in request.requirements)
+    return any(line.hashes for line in request.requirements)
 
 
 def _shown_by_builds(
@@ -161,23 +172,25 @@ def _shown_by_builds(
     if lists_everything(request):
         return
     built: dict[str, RecordedFile] = {}
-    # The last one counts, so those on the same platform come last.
-    for recording in sorted(
-        (*task.other_recordings, *task.recordings), key=task.has_platform_and_python_of
-    ):
-        built |= {x.filename: x for x in recording.files if x.built_requires is not None}
+    # A later recording replaces an earlier one, so those of the same platform come last.
+    recordings = (*task.other_recordings, *task.recordings)
+    for recording in sorted(recordings, key=task.has_platform_and_python_of):
+        built |= {file.filename: file for file in recording.built_files}
     for pin in pins:
         file = built.get(pin.file.filename)
         if file is None or pin.file.sha256 not in {None, file.sha256}:
             continue
         requires = map(parse_dependency, file.built_requires or ())
-        for each in applying(requires, _wanted_extras(pin, request, pins), request.target):
+        for requirement in applying(requires, _wanted_extras(pin, request, pins), request.target):
             # The recording has what came from git.
-            if not each.url or index_root(each.url):
-                yield UserRequirement(each, f"the build of {file.filename}")
+            if not requirement.url or index_root(requirement.url):
+                yield UserRequirement(requirement, f"the build of {file.filename}")
 
 
 def _wanted_extras(pin: Pin, request: ResolveRequest, pins: Sequence[Pin]) -> list[str]:
     """Return the extras that are asked of a pin. Before its build, it seems not to have them."""
-    wanted = all_requirements(request, pins)
-    return [extra for each in wanted if each.name == pin.name for extra in each.extras]
+    extras: list[str] = []
+    for requirement in all_requirements(request, pins):
+        if requirement.name == pin.name:
+            extras += requirement.extras
+    return extras

@@ -1,4 +1,4 @@
-"""For which versions of Python the locked releases of a project have wheels."""
+"""Finds the versions of Python for which locked releases have wheels, to advise another one."""
 
 from __future__ import annotations
 
@@ -32,9 +32,7 @@ def wheel_pythons(
     """Yield the Pythons of a package, unless it has no wheels for the platform, or one for all."""
     pythons: set[str] = set()
     for wheel in filter(None, map(wheel_name, _filenames(package, page))):
-        # The same platforms with a tag for any Python show whether this system takes the wheel.
-        platforms = ".".join(wheel.platforms)
-        if target.tags.rank(f"{package.name.replace('-', '_')}-0-py3-none-{platforms}.whl") is None:
+        if not _suits_platform(package.name, wheel.platforms, target):
             continue
         if "py3" in wheel.pythons:
             return
@@ -43,6 +41,12 @@ def wheel_pythons(
                 pythons.update(_versions(int(match[1]), wheel.abis))
     if pythons:
         yield WheelPythons(package.name, frozenset(pythons))
+
+
+def _suits_platform(name: str, platforms: Iterable[str], target: Target) -> bool:
+    """Return whether a target takes a wheel with these platform tags, whatever its Python."""
+    for_any_python = f"{name.replace('-', '_')}-0-py3-none-{'.'.join(platforms)}.whl"
+    return target.tags.rank(for_any_python) is not None
 
 
 def _versions(minor: int, abis: Iterable[str]) -> list[str]:

@@ -36,9 +36,10 @@ def build_command(
     words = ["dpip", "prefetch", "--build"]
     if list(places) != [Path()]:
         words += map(str, places)
-    for option, values in (("--python", pythons), ("--with", requirements)):
-        for value in dict.fromkeys(values):
-            words += [option, hide_secrets(value)]
+    for python in dict.fromkeys(pythons):
+        words += ["--python", hide_secrets(python)]
+    for requirement in dict.fromkeys(requirements):
+        words += ["--with", hide_secrets(requirement)]
     if selection:
         words += selection.options()
     return shlex.join(words)

@@ -22,23 +22,25 @@ if TYPE_CHECKING:
 
 MAX_FOLDERS = 200
 MAX_FILES = 200
-_LISTS = frozenset({".txt", ".in", ".pip"})
+_REQUIREMENTS_SUFFIXES = frozenset({".txt", ".in", ".pip"})
 _INCLUDE = re.compile(r"(?m)^[ \t]*(?:-[rc]|--requirement|--constraint)[ \t=]*(\S+)")
-_PROSE = frozenset({".md", ".rst"})
+_PROSE_SUFFIXES = frozenset({".md", ".rst"})
 
 
 def build_inputs(folder: Path) -> list[Path]:
     """Return the files in and below a project's folder that its build files name."""
-    code = [folder / name for name in BUILD_FILES]
+    build_files = [folder / name for name in BUILD_FILES]
     # A module beside setup.py may do the reading for it.
-    code += [path for path in _named_in(code, folder) if path == folder / f"{path.stem}.py"]
-    return _with_includes(_named_in(code, folder), folder)
+    build_files += [
+        path for path in _named_in(build_files, folder) if path == folder / f"{path.stem}.py"
+    ]
+    return _with_includes(_named_in(build_files, folder), folder)
 
 
 def _with_includes(named: list[Path], folder: Path) -> list[Path]:
     """Add the files in lines such as `-r base.txt`, which a build may follow as pip does."""
     paths = list(named)
-    for path in paths:  # grows meanwhile
+    for path in paths:  # The list grows during the loop.
         for name in _INCLUDE.findall(text_of(path))[:MAX_FILES]:
             for start in (path.parent, folder):
                 included = Path(os.path.normpath(start / name))
@@ -47,26 +49,30 @@ def _with_includes(named: list[Path], folder: Path) -> list[Path]:
     return paths
 
 
-def _named_in(code: Iterable[Path], folder: Path) -> list[Path]:
+def _named_in(build_files: Iterable[Path], folder: Path) -> list[Path]:
+    """Return the files below a folder whose names occur in the text of `build_files`."""
     words = set[str]()
-    for text in map(text_of, code):
+    for text in map(text_of, build_files):
         # Whole names such as "dev-deps.txt", and the parts of `import package.deps`.
         words.update(re.findall(r"[\w.-]+", text), re.findall(r"[\w-]+", text))
-    return list(islice(_walk(folder, words), MAX_FILES))
+    return list(islice(_files_named_by(folder, words), MAX_FILES))
 
 
-def _walk(top: Path, words: set[str]) -> Iterator[Path]:
-    for name, folders, files in islice(os.walk(top), MAX_FOLDERS):
-        folder = Path(name)
-        folders[:] = sorted(x for x in folders if x in words and not is_skipped(folder / x))
+def _files_named_by(top: Path, words: set[str]) -> Iterator[Path]:
+    """Yield the files that `words` name, searching only the folders that they name too."""
+    for parent, subfolders, files in islice(os.walk(top), MAX_FOLDERS):
+        folder = Path(parent)
+        named = (name for name in subfolders if name in words)
+        subfolders[:] = sorted(name for name in named if not is_skipped(folder / name))
         for path in map(folder.joinpath, sorted(files)):
             if _is_named(path, words, is_in_named_folder=folder != top):
                 yield path
 
 
 def _is_named(path: Path, words: set[str], *, is_in_named_folder: bool) -> bool:
-    if path.suffix in _LISTS:
+    """Return whether a build with these `words` in its code may read a file."""
+    if path.suffix in _REQUIREMENTS_SUFFIXES:
         return is_in_named_folder or path.name in words or path.stem in words
     if path.suffix == ".py":
         return path.stem in words or path.stem == "__init__"
-    return path.name in words and path.suffix not in _PROSE
+    return path.name in words and path.suffix not in _PROSE_SUFFIXES

@@ -1,4 +1,8 @@
-"""How the tools of projects connect. A host that only pip trusts is checked for all the others."""
+"""Groups tasks by the settings with which their tools connect.
+
+pip's settings are the default. But if only pip trusts a host, its certificate is still verified for
+the projects of other tools.
+"""
 
 from __future__ import annotations
 
@@ -23,9 +27,9 @@ def by_connection(tasks: Sequence[InstallTask]) -> dict[ConnectionSettings, dict
     for position, task in enumerate(tasks):
         connection = of_pip
         if of_pip.trusted_hosts and not (tool := tool_of(task.project.path)).reads_pip_settings:
-            # The tool's own settings may be a clone's, so they add no host.
+            # The tool's settings may have come with a cloned project, so they add no host.
             command = command_line([tool.name], task.project.folder.absolute(), os.environ)
-            both = set(tool.trusted_hosts(command)).intersection(of_pip.trusted_hosts)
-            connection = of_pip._replace(trusted_hosts=tuple(sorted(both)))
+            trusted_by_both = set(tool.trusted_hosts(command)).intersection(of_pip.trusted_hosts)
+            connection = of_pip._replace(trusted_hosts=tuple(sorted(trusted_by_both)))
         groups.setdefault(connection, {})[position] = task
     return groups or {of_pip: {}}

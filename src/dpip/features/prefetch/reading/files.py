@@ -30,6 +30,7 @@ class RemoteIncludes:
     def __init__(self, *, offline: bool = False) -> None:
         self._offline = offline
         self._answers: dict[str, bytes | str] = {}
+        """The contents of each URL, or the reason why it cannot be read."""
 
     def read(self, url: str) -> bytes:
         """Return the contents of a file. Raises UsageError."""
@@ -56,7 +57,7 @@ class RemoteIncludes:
 def files_of(project: LocalProject, remote: RemoteIncludes) -> ProjectFiles:
     """Return the reader for the files of a project."""
     if project.requirement:
-        return ProjectFiles(read_other=partial(_only_line, project))
+        return ProjectFiles(read_other=partial(_requirement_as_file, project, project.requirement))
     inside = repository_of(project.folder, _limit_without_repository(project))
     inside = with_workspace(inside, project.folder)
     read_url = partial(_read_if_named, project, remote)
@@ -67,17 +68,18 @@ def files_of(project: LocalProject, remote: RemoteIncludes) -> ProjectFiles:
 
 def _limit_without_repository(project: LocalProject) -> Path:
     """Return the folder in which includes must stay. The user's home is no project."""
-    home, own = Path.home().resolve(), project.folder.resolve()
+    home, folder = Path.home().resolve(), project.folder.resolve()
     if project.place is None:
         return project.folder
     if not home.is_relative_to(project.place.resolve()):
         return project.place
-    if own.name.lower() == "requirements" and not home.is_relative_to(own.parent):
-        return own.parent
-    return own
+    if folder.name.lower() == "requirements" and not home.is_relative_to(folder.parent):
+        return folder.parent
+    return folder
 
 
 def _read_if_named(project: LocalProject, remote: RemoteIncludes, url: str) -> bytes:
+    """Return a file that is included by URL. Raises UsageError unless the project was named."""
     if not project.is_named:
         raise UsageError(
             f"{url} is read only for a file that you name; give {project.path} as an argument"
@@ -85,8 +87,8 @@ def _read_if_named(project: LocalProject, remote: RemoteIncludes, url: str) -> b
     return remote.read(url)
 
 
-def _only_line(project: LocalProject, location: str) -> bytes:
+def _requirement_as_file(project: LocalProject, requirement: str, location: str) -> bytes:
     """Return the value of `--with` as a file. A local project may name other, missing files."""
     if Path(location).name != project.path.name:
         raise UsageError(f"cannot read {location}")
-    return project.requirement.encode()
+    return requirement.encode()

@@ -26,9 +26,7 @@ if TYPE_CHECKING:
 
 def with_indexes(needs: Needs, project: UserProject) -> Needs:
     """Add the indexes of a project, with their credentials. Raises UsageError."""
-    public = ""
-    with suppress(PipMissing):
-        public = public_index_url()
+    public = _public_index()
     project.reader.check_no_mirror(project.path.absolute().parent, os.environ)
     if project.tool.project_file:
         needs = replace(needs, indexes=project.indexes.with_public(public))
@@ -37,88 +35,114 @@ def with_indexes(needs: Needs, project: UserProject) -> Needs:
         needs = _for_file_of_pip(needs, project, project.indexes.with_public(default))
 
     settings = project.settings
-    parts = project.requirements if needs.requirements else []
-    sources = [x.index for inputs, _ in parts for x in inputs.sources if x.index]
-    more = [NamedIndex(url, is_explicit=True) for url in sources]
-    pages = [NamedIndex(url, is_flat=True) for url in settings.find_links if is_link_page(url)]
-    more += map(_without_unread_login, pages)
+    parts = [inputs for inputs, _ in project.requirements] if needs.requirements else []
+    source_urls = [source.index for part in parts for source in part.sources if source.index]
+    link_pages = [NamedIndex(url, is_flat=True) for url in settings.find_links if is_link_page(url)]
+    added = [NamedIndex(url, is_explicit=True) for url in source_urls]
+    added += map(_without_unread_login, link_pages)
 
     def completed(indexes: Indexes) -> Indexes:
-        used = (each for each in indexes.declared if each.is_default or not each.is_explicit)
-        return indexes._replace(declared=(*used, *more), no_index=settings.no_index)
+        used = (index for index in indexes.declared if index.is_default or not index.is_explicit)
+        return indexes._replace(declared=(*used, *added), no_index=settings.no_index)
 
     configured = configured_indexes(project.path.absolute().parent, os.environ)
-    # Scripts and members have rows of their own, which only their sources name.
-    policies = (split_policy(url) for inputs, _ in parts for url in inputs.credentials)
+    # Scripts and members declare indexes of their own, which only their sources name.
+    policies = (split_policy(url) for part in parts for url in part.credentials)
     of_sources = [NamedIndex(url, authenticate=policy) for url, policy in policies]
-    declared = (*of_sources, *configured, *project.indexes.declared, *more, *pages)
-    known = known_logins((*needs.indexes.declared, *declared), os.environ)
-    for inputs, _ in parts:
-        known |= inputs.known_logins
+    declared = (*of_sources, *configured, *project.indexes.declared, *added, *link_pages)
+    logins = known_logins((*needs.indexes.declared, *declared), os.environ)
+    for part in parts:
+        logins |= part.known_logins
     return replace(
         needs,
-        known_logins=known,
+        known_logins=logins,
         indexes=completed(needs.indexes),
-        indexes_of_uv_pip=needs.indexes_of_uv_pip and completed(needs.indexes_of_uv_pip),
+        indexes_of_uv_pip=completed(needs.indexes_of_uv_pip) if needs.indexes_of_uv_pip else None,
         credentials=credentials_in(declared),
     )
 
 
 def has_indexes_of_pip(project: UserProject) -> bool:
     """Return whether a project's tool asks only the index that pip would ask. Raises DpipError."""
-    public = ""
-    with suppress(PipMissing):
-        public = public_index_url()
+    public = _public_index()
     settings = load_settings()
 
     def answering(url: str) -> str | None:
-        return index_root((settings.index_url or public) if _stands_for_pypi(url) else url)
+        if _stands_for_pypi(url):
+            return index_root(settings.index_url or public)
+        return index_root(url)
 
     of_pip = answering(index_behind_pip(settings, os.environ) or public)
     return all(answering(url) == of_pip for url in project.indexes.with_public(public).urls)
 
 
+def _public_index() -> str:
+    """Return the URL of PyPI. Without pip it is "", which stands for PyPI in `Indexes`."""
+    with suppress(PipMissing):
+        return public_index_url()
+    return ""
+
+
 def is_link_page(url: str) -> bool:
     """Return whether a page of --find-links is taken into account.
 
-    The node keeps none with a query. One with a variable counts all the same: it may have private
-    names, so the lack of its login must stop the project.
+    The node keeps no page whose URL has a query. A URL with a variable counts all the same: the
+    page may have private names, so the lack of its login must stop the project.
     """
     return bool(index_root(url)) and ("${" in url or "?" not in url)
 
 
 def _without_unread_login(page: NamedIndex) -> NamedIndex:
+    """Return a page without its credentials, if its URL has a variable that is not expanded."""
     return page._replace(url=without_credentials(page.url)) if "${" in page.url else page
 
 
 def _for_file_of_pip(needs: Needs, project: UserProject, of_pip: Indexes) -> Needs:
-    """Nothing in such a file says which tool will install it, so the indexes of both count.
+    """Add the indexes and the installer for a file that pip or `uv pip` may install.
 
-    It is taken for `uv pip` if uv has a strategy, an extra index, or one in the place of pip's
-    PyPI, because pip's rule could replace a package of that index by a stranger's.
+    Nothing in the file says which, so the indexes of both count. It is planned for `uv pip` if uv
+    has an index strategy, an extra index, or an index in the place of pip's PyPI. With any of
+    these, pip's rule could replace a package of that index by a stranger's.
     """
     settings = uv.settings_of_uv_pip(project.path.parent, os.environ)
     # A flat index in a folder is like --find-links, beside which the other indexes are asked.
-    of_uv = [x for x in uv.asked_indexes(settings) if index_root(x.url) or not x.is_flat]
-    first = [x for x in of_uv if not x.is_default and index_root(x.url) != of_pip.default]
-    *extra, default = of_pip.asked
-    replacing = [x for x in of_uv if x.is_default and is_public_index(default.url)]
-    replacing = [x for x in replacing if not _stands_for_pypi(x.url)]
-    last = replacing or [*(x._replace(is_default=False) for x in of_uv if x.is_default), default]
-    turned_off = [x._replace(is_explicit=False) for x in of_pip.declared if x.is_explicit]
-    # pip's are in reverse. uv asks those of its settings first, and then those of the file.
-    in_order = [x for x in extra[::-1] if x.file] + [x for x in extra[::-1] if not x.file]
+    of_uv = [
+        index for index in uv.asked_indexes(settings) if index_root(index.url) or not index.is_flat
+    ]
+    uv_defaults = [index for index in of_uv if index.is_default]
+    uv_extras = [
+        index for index in of_uv if not index.is_default and index_root(index.url) != of_pip.default
+    ]
+    *pip_extras, pip_default = of_pip.asked
+
+    replacing_pypi = []
+    if is_public_index(pip_default.url):
+        replacing_pypi = [index for index in uv_defaults if not _stands_for_pypi(index.url)]
+    if replacing_pypi:
+        last = replacing_pypi
+    else:
+        last = [*(index._replace(is_default=False) for index in uv_defaults), pip_default]
+
+    ignored_by_pip = [
+        index._replace(is_explicit=False) for index in of_pip.declared if index.is_explicit
+    ]
+    # pip's extra indexes are in reverse. uv asks its own first, and then those of the file.
+    in_files = [index for index in reversed(pip_extras) if index.file]
+    elsewhere = [index for index in reversed(pip_extras) if not index.file]
     strategy = uv.strategy_of(settings)
-    as_uv = Indexes((*first, *turned_off, *in_order, *last), strategy or "first-index")
-    if strategy or replacing or not all(is_public_index(each.url) for each in first):
-        return replace(needs, indexes=as_uv, installer=Installer.UV_PIP)
+    in_order_of_uv = (*uv_extras, *ignored_by_pip, *in_files, *elsewhere, *last)
+    for_uv_pip = Indexes(in_order_of_uv, strategy or "first-index")
+
+    if strategy or replacing_pypi or not all(is_public_index(index.url) for index in uv_extras):
+        return replace(needs, indexes=for_uv_pip, installer=Installer.UV_PIP)
     return replace(
         needs,
-        indexes=of_pip._replace(declared=(*extra, *first, *last)),
+        indexes=of_pip._replace(declared=(*pip_extras, *uv_extras, *last)),
         installer=Installer.PIP_INSTALL,
-        indexes_of_uv_pip=as_uv if turned_off else None,
+        indexes_of_uv_pip=for_uv_pip if ignored_by_pip else None,
     )
 
 
 def _stands_for_pypi(url: str) -> bool:
+    """Return whether a URL is that of PyPI, or of a node that answers in its place."""
     return is_public_index(url) or is_of_any_setup(url) or bool(own_urls(load_settings()).find(url))

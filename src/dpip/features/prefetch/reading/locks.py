@@ -1,4 +1,4 @@
-"""What a lock file needs."""
+"""Reads what a lock file needs, and whether it is up to date."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from dpip.features.prefetch.reading.advice import advice_to_lock
 from dpip.features.prefetch.reading.indexes import with_indexes
 from dpip.features.prefetch.reading.needs import Needs
 from dpip.features.prefetch.reading.pythons import (
-    minor,
+    minor_version,
     without_stand_ins,
 )
 from dpip.features.prefetch.reading.settings import (
@@ -32,8 +32,9 @@ if TYPE_CHECKING:
 def needs_of_lock(local: LocalProject, project: UserProject, lock: Lock, target: Target) -> Needs:
     """Return what a lock file needs. Raises DpipError."""
     path, files = project.path, project.files
-    if why := why_not_for(path, target):
-        concern = missing(*(without_stand_ins(each, target) for each in why))
+    if mismatch := why_not_for(path, target):
+        reason, remedy = (without_stand_ins(text, target) for text in mismatch)
+        concern = missing(reason, remedy)
         # The folders keep the members of its workspace from being resolved by themselves.
         return with_indexes(Needs(Lock((), lock.folders), concerns=(concern,)), project)
 
@@ -43,23 +44,29 @@ def needs_of_lock(local: LocalProject, project: UserProject, lock: Lock, target:
     concerns = [
         unbuilt(f"the build of {name} may fetch more", name, name) for name in lock.source_archives
     ]
-    concerns += (Concern(ConcernKind.OUTDATED_LOCK, x, advice_to_lock(path)) for x in outdated)
+    concerns += (
+        Concern(ConcernKind.OUTDATED_LOCK, reason, advice_to_lock(path)) for reason in outdated
+    )
 
-    computed = []
+    with_computed_dependencies = []
     if path.name == UV.lock_name:
-        projects = (ProjectFolder(path.parent / name, files) for name in lock.folders)
-        computed = [each.name or each.folder.name for each in projects if is_computed(each)]
-    for name in computed:
+        members = (ProjectFolder(path.parent / name, files) for name in lock.folders)
+        with_computed_dependencies = [
+            member.name or member.folder.name for member in members if is_computed(member)
+        ]
+    for name in with_computed_dependencies:
         reason = f"only a build can tell whether the dependencies of {name} are still as locked"
-        command = local.build_command([minor(target.python)])
+        command = local.build_command([minor_version(target.python)])
         concerns.append(uncertain(reason, f"run `{command}`, which runs its code"))
 
     # uv builds a project that it does not install, if only that shows whether the lock is current.
-    not_built = {*lock.virtual, *(() if computed else lock.unselected)}
+    not_built = set(lock.virtual)
+    if not with_computed_dependencies:
+        not_built.update(lock.unselected)
     built = [path.parent / name for name in lock.folders if name not in not_built]
-    of_builds = tuple(map(uncertain, project.not_understood.for_builds))
+    concerns_of_builds = tuple(map(uncertain, project.not_understood.for_builds))
     if built or lock.source_archives:
-        concerns += of_builds
+        concerns += concerns_of_builds
     for folder in filterfalse(os.path.isdir, built):
         # As in an early layer of an image, which has only the files of the workspace's root.
         reason = f"the folder {folder} is missing, so its build requirements are unknown"
@@ -68,9 +75,9 @@ def needs_of_lock(local: LocalProject, project: UserProject, lock: Lock, target:
         built.append(path.parent)
     needs = Needs(
         lock,
-        local_archives=tuple(path.parent / each for each in lock.local_paths),
+        local_archives=tuple(path.parent / archive for archive in lock.local_paths),
         concerns=tuple(concerns),
-        concerns_of_builds=of_builds,
-        has_computed_dependencies=bool(computed),
+        concerns_of_builds=concerns_of_builds,
+        has_computed_dependencies=bool(with_computed_dependencies),
     )
     return with_builds(with_settings(needs, project), built, files)

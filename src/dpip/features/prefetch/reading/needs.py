@@ -14,7 +14,7 @@ from dpip import projects
 from dpip.base.secrets.url_secrets import bare_url, hide_secrets
 from dpip.features.prefetch.platforms import platform_of
 from dpip.features.prefetch.reading.advice import build_command
-from dpip.features.prefetch.reading.pythons import minor
+from dpip.features.prefetch.reading.pythons import minor_version
 from dpip.features.prefetch.recordings import digest_of
 from dpip.projects.lookup import tool_of
 from dpip.projects.model import Indexes, PartSelection, index_roots
@@ -42,19 +42,19 @@ _NO_LOCK = Lock(())
 
 @dataclass(frozen=True, slots=True)
 class LocalProject:
-    """A file that names packages."""
+    """A file that names packages, a value of `--with`, or the commands recorded in a folder."""
 
     path: Path
     place: Path | None = None
-    """The folder in which it was looked for. Outside a repository, includes must stay in there."""
+    """The folder that was searched. Outside a repository, included files must be below it."""
     is_named: bool = False
     """Whether the user has named this very file, rather than a folder above it."""
-    requirement: str = ""
+    requirement: str | None = None
     """The value of `--with`. It is read like a requirements file with this one line."""
     is_additions: bool = False
     """Whether `path` is a folder, which stands for the commands that were recorded in it."""
     members: tuple[str, ...] = ()
-    """If this is the uv.lock of a workspace, and only some members were asked for: their names."""
+    """The wanted members, if the file is the uv.lock of a workspace; empty for all of them."""
     selection: PartSelection | None = None
     """The groups, extras and members that the user wants; None for all."""
 
@@ -67,22 +67,22 @@ class LocalProject:
 
     @property
     def identity(self) -> str:
-        """A hash that is the same however the file was found."""
-        return digest_of([str(self.folder.resolve()), self.path.name, self.requirement])
+        """A hash that is the same however the file was found. Trials store it."""
+        return digest_of([str(self.folder.resolve()), self.path.name, self.requirement or ""])
 
     def install_commands(self, extras: Sequence[str] = ()) -> list[tuple[str, ...]]:
-        """Return the commands of its tool that install it, the plainest last."""
+        """Return the commands with which the project's tool installs it, the plainest last."""
         project = projects.read(self.path, members=self.members, selection=self.selection)
         return project.install_commands(extras)
 
     def build_command(self, pythons: Iterable[str]) -> str:
-        """Return the command line that tries to install it."""
+        """Return the command line for a trial install of the project."""
         if self.requirement:
             return build_command((), pythons, [self.requirement])
         return build_command([self.path], pythons, selection=self.selection)
 
     def forget_command(self) -> str:
-        """Return the command line that drops its recordings, and not those of its neighbours."""
+        """Return the command line that drops the project's recordings, and not its neighbours'."""
         if self.requirement and hide_secrets(self.requirement) == self.requirement:
             return f"dpip prefetch --forget --with {shlex.quote(self.requirement)}"
         if self.requirement or self.path == Path():
@@ -106,7 +106,7 @@ class InstallRequest(NamedTuple):
     repositories: tuple[Requirement, ...] = ()
     """The requirements on git repositories, which are not in the request."""
     limits_by_url: tuple[Requirement, ...] = ()
-    """Nor are the overrides and constraints that name a repository or a path."""
+    """The overrides and constraints that name a repository or a path; not in the request either."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,11 +114,11 @@ class Requirements:
     """What has to be resolved, because no lock file has done that."""
 
     whole: InstallRequest
-    """With all extras and groups."""
+    """The request with all extras and groups."""
     parts: tuple[tuple[str, InstallRequest], ...] = ()
     """Each extra or group by its name, without the others: they may exclude each other."""
     production: InstallRequest | None = None
-    """Without any extra or group; None if the project has none."""
+    """The request without any extra or group; None if the project has none."""
     for_other_targets: tuple[Requirement, ...] = ()
     """The requirements on URLs whose marker does not apply."""
     extras: tuple[str, ...] = ()
@@ -127,7 +127,7 @@ class Requirements:
     limits_of_uv_pip: tuple[Requirement, ...] = ()
     """The constraints and overrides that would apply if `uv pip` installed a file of pip."""
     older_choices_of_uv_pip: tuple[str, ...] = ()
-    """The settings with which it would take older releases, such as "exclude-newer"."""
+    """The settings with which `uv pip` would take older releases, such as "exclude-newer"."""
 
     @property
     def everything(self) -> ResolveRequest:
@@ -165,7 +165,7 @@ class ToolLimits:
     build_releases: ReleaseControl = field(default_factory=ReleaseControl)
     build_prefers_binary: bool = False
     inherited_constraints: tuple[UserRequirement, ...] = ()
-    """Those in pip's settings. Older versions of pip apply them to builds too."""
+    """The constraints in pip's settings. Older versions of pip apply them to builds too."""
 
     def build_request(self, build: BuildNeeds, target: Target) -> ResolveRequest:
         """Return the request for the environment of a build."""
@@ -191,24 +191,24 @@ class Needs:
     local_archives: tuple[Path, ...] = ()
     """The packages that are files on this machine, and are not fetched."""
     not_from_index: frozenset[str] = frozenset()
-    """The names for which its requirements need no index, such as those of local projects."""
+    """The names for which the requirements need no index, such as those of local projects."""
     linked: tuple[str, ...] = ()
-    """Those of them that are in a folder of --find-links. The tool still asks its indexes."""
+    """The names that a folder of --find-links supplies. The tool still asks its indexes."""
     indexes: Indexes = field(default_factory=Indexes, repr=False)
-    """The explicit ones are those that a package has as its source."""
+    """The indexes of the install. An explicit one is there only as the source of some package."""
     installer: Installer = Installer.PROJECT_TOOL
     indexes_of_uv_pip: Indexes | None = field(default=None, repr=False)
-    """For a file of pip in which `uv pip` finds more indexes."""
+    """The indexes of `uv pip`, if it finds more of them in a file than pip does."""
     credentials: Mapping[str, Login] = field(default_factory=dict, repr=False)
     """User names and passwords by index."""
     known_logins: Mapping[str, KnownLogin] = field(default_factory=dict, repr=False)
-    """The indexes that its tool would not ask without a login."""
+    """The indexes that the tool would not ask without a login."""
     limits: ToolLimits = field(default_factory=ToolLimits)
     concerns: tuple[Concern, ...] = ()
     concerns_of_builds: tuple[Concern, ...] = ()
-    """Those that apply only if a source archive has to be built."""
+    """The concerns that apply only if a source archive has to be built."""
     choice: Choice | None = None
-    """What the user's selection means for it; None if it is taken whole."""
+    """What the user's selection means for the file; None if the file is taken whole."""
     included_files: tuple[Path, ...] = field(default=(), repr=False)
     """The requirements files that were read."""
     shown_repositories: tuple[GitSource, ...] = field(default=(), repr=False)
@@ -218,9 +218,9 @@ class Needs:
     has_computed_dependencies: bool = False
     """Whether only a build can tell if the lock file is up to date."""
     has_cutoff: bool = False
-    """Whether its tool may accept only files that were uploaded before some time."""
+    """Whether the tool may accept only files that were uploaded before some time."""
     digest: str = ""
-    """Changes with the files and the settings that decide the install."""
+    """A hash of the files and the settings that decide the install; empty until all are read."""
 
     @property
     def has_packages(self) -> bool:
@@ -229,7 +229,7 @@ class Needs:
 
     def has_concern(self, kind: ConcernKind) -> bool:
         """Return whether reading has found a concern of some kind."""
-        return any(each.kind is kind for each in self.concerns)
+        return any(concern.kind is kind for concern in self.concerns)
 
 
 @dataclass(frozen=True, slots=True)
@@ -239,7 +239,7 @@ class Machines:
     target: Target
     is_this_platform: bool = True
     all_versions: bool = False
-    """Whether they have every version of the target's system; see `platforms.py`."""
+    """Whether the machines have every version of the target's system; see `platforms.py`."""
     names_version: bool = True
     """Whether the user has chosen the target's version of its system, which then has to work."""
     python_from: str = field(default="", compare=False)
@@ -256,7 +256,7 @@ class InstallTask:
     machines: Machines
     needs: Needs = field(default_factory=Needs)
     recordings: tuple[Recording, ...] = ()
-    """The runs whose files belong to it: its trial installs, or the commands of additions."""
+    """The runs whose files belong to the task: its trial installs, or the commands of additions."""
     other_recordings: tuple[Recording, ...] = ()
     """The commands that were recorded nearby. They may have built the same source archives."""
     excluded: frozenset[str] = frozenset()
@@ -264,28 +264,28 @@ class InstallTask:
     downloads: tuple[str, ...] = ()
     """The URLs of files that are no packages, such as the archive of a Python."""
     is_incidental: bool = False
-    """Whether it was merely found below the user's project; see `scope.py`."""
+    """Whether the file was merely found below the user's project; see `scope.py`."""
     is_for_pip: bool = False
-    """Whether its project has no lock file and names no tool, so that the result is for pip."""
+    """Whether the project has no lock file and names no tool, so that the result is for pip."""
 
     @property
     def target(self) -> Target:
-        """The marker variables and the wheel tags of its machines."""
+        """The marker variables and the wheel tags of the task's machines."""
         return self.machines.target
 
     @property
     def python(self) -> str:
         """The version of Python, such as "3.12"."""
-        return minor(self.target.python)
+        return minor_version(self.target.python)
 
     @property
     def built_folders(self) -> set[Path]:
-        """The folders of the local projects that its install builds."""
+        """The folders of the local projects that the install builds."""
         return {build.folder.resolve() for build in self.needs.builds}
 
     @property
     def locked_folders(self) -> set[Path]:
-        """The folders of the projects whose dependencies are in its lock file."""
+        """The folders of the projects whose dependencies are in the task's lock file."""
         path, names = self.project.path, list(self.needs.lock.folders)
         # Unlike pylock.docs.toml, a plain pylock.toml is that of the project beside it.
         if path.name == PIP.lock_name or (is_lock(path.name) and tool_of(path).lock_omits_project):
@@ -294,25 +294,26 @@ class InstallTask:
 
     @property
     def chosen_parts(self) -> list[str]:
-        """Words that tell it from the same task with another selection; none if it is whole."""
+        """The selected members, groups and extras, for stored keys; empty without a selection."""
         if self.needs.choice is None:
             return []
         parts = self.needs.choice.parts
         return [" ".join(sorted(names)) for names in (parts.members, parts.groups, parts.extras)]
 
     def has_platform_and_python_of(self, recording: Recording) -> bool:
-        """Return whether a run was on the same platform, and with the same Python."""
+        """Return whether a recorded run had the task's platform and Python."""
         return recording.platform == platform_of(self.target) and self.python in recording.pythons
 
     def recorded_files(self) -> list[RecordedFile]:
-        """Return the files of its recordings, without the excluded ones."""
+        """Return the files of the task's recordings, without the excluded ones."""
         files = (file for recording in self.recordings for file in recording.files)
         return [file for file in files if self.excluded.isdisjoint({file.name, file.repository})]
 
     def index_urls(self) -> set[str]:
-        """Return all indexes that it names. Those of a lock file are as they are written."""
+        """Return all indexes that the task names. The URLs of a lock file are not normalized."""
         indexes, lock = self.needs.indexes, self.needs.lock
-        urls = {indexes.default, *index_roots(x.url for x in indexes.declared if not x.is_flat)}
+        declared = (index.url for index in indexes.declared if not index.is_flat)
+        urls = {indexes.default, *index_roots(declared)}
         urls.update(package.index for package in (*lock.packages, *lock.others))
         urls.update(file.index for file in self.recorded_files())
         return urls

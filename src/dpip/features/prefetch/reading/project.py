@@ -63,39 +63,28 @@ def needs_of(project: LocalProject, target: Target, remote: RemoteIncludes) -> N
         return Needs(concerns=(unsolved(error.message),))
     of_pip: tuple[PipSetting, ...] = ()
     if tool_of(path).reads_pip_settings:
-        # Not those of a .venv that is not active: it may have come with a stranger's project.
+        # An inactive .venv may have come with a stranger's project, so its pip.conf is not read.
         of_pip = install_settings("", os.environ)
     # The files in pip's settings are the user's own, so they may be anywhere.
     pip_files = ProjectFiles(read_url=remote.read)
     pip = read_pip_settings(of_pip, pip_files, os.environ)
-    read = projects.read(
+    parsed = projects.read(
         path, files, target=target, pip=pip, members=project.members, selection=project.selection
     )
-    needs = _read(project, read, target)
-    if not (needs.has_packages or needs.concerns or _is_project_anyway(read, needs)):
+    needs = _read_needs(project, parsed, target)
+    if not (needs.has_packages or needs.concerns or _is_project_anyway(parsed, needs)):
         return None
 
-    indexes, ignored = needs.indexes, read.ignored_settings
     remote_texts = files.remote_texts | pip_files.remote_texts
-    concerns = [*needs.concerns, *map(_about_remote_file, remote_texts)]
-    if not read.tool.project_file:
-        concerns += (_about_uv_pip(name, needs.installer) for name in ignored)
+    concerns = [*needs.concerns, *map(_doubt_about_remote_file, remote_texts)]
+    if not parsed.tool.project_file:
+        concerns += (
+            _doubt_about_ignored_setting(name, needs.installer) for name in parsed.ignored_settings
+        )
 
     texts = {*files.texts.values(), *pip_files.texts.values(), *remote_texts.values()}
-    texts.update(_texts_beside([project.folder, *(build.folder for build in needs.builds)]))
-    is_computed = needs.has_computed_dependencies or needs.has_concern(
-        ConcernKind.HIDDEN_DEPENDENCIES
-    )
-    for build in needs.builds:
-        if is_computed or build.needs.doubt:
-            texts.update(_digests_of_inputs(build.folder))
-    # A lock file names its indexes itself.
-    extra = () if is_lock(path.name) else indexes.urls
-    settings = [indexes.default, *(x for x in extra if x != indexes.default)]
-    settings += [indexes.strategy, str(ignored)]
-    if needs.choice:
-        settings.append(str(project.install_commands()))
-    settings += sorted(str(each) for each in of_pip if each.effect != "no effect")
+    texts.update(_texts_read_by_builds(project, needs))
+    settings = _settings_for_digest(project, parsed, needs, of_pip)
     return replace(
         needs,
         concerns=tuple(dict.fromkeys(concerns)),
@@ -104,9 +93,34 @@ def needs_of(project: LocalProject, target: Target, remote: RemoteIncludes) -> N
         ),
         shown_repositories=tuple(_shown_repositories(path, files)),
         remote_hosts=frozenset(urlsplit(url).hostname or "" for url in remote_texts),
-        has_cutoff=_may_have_cutoff(read, [*texts, *settings]),
+        has_cutoff=_may_have_cutoff(parsed, [*texts, *settings]),
         digest=digest_of([*sorted(texts), *settings]),
     )
+
+
+def _texts_read_by_builds(project: LocalProject, needs: Needs) -> Iterator[str]:
+    """Yield the files, or their hashes, that dpip does not read, but a tool or a build may."""
+    yield from _texts_beside([project.folder, *(build.folder for build in needs.builds)])
+    is_hidden = needs.has_concern(ConcernKind.HIDDEN_DEPENDENCIES)
+    for build in needs.builds:
+        if needs.has_computed_dependencies or is_hidden or build.needs.doubt:
+            yield from _digests_of_inputs(build.folder)
+
+
+def _settings_for_digest(
+    project: LocalProject, parsed: UserProject, needs: Needs, of_pip: Iterable[PipSetting]
+) -> list[str]:
+    """Return the settings that decide an install. Stored trials depend on this exact text."""
+    indexes = needs.indexes
+    settings = [indexes.default]
+    # A lock file names its indexes itself.
+    if not is_lock(project.path.name):
+        settings += [url for url in indexes.urls if url != indexes.default]
+    settings += [indexes.strategy, str(parsed.ignored_settings)]
+    if needs.choice:
+        settings.append(str(project.install_commands()))
+    settings += sorted(str(setting) for setting in of_pip if setting.effect != "no effect")
+    return settings
 
 
 def is_for_pip(project: LocalProject) -> bool:
@@ -125,11 +139,11 @@ def is_for_pip(project: LocalProject) -> bool:
     if os.environ.get("UV_PYTHON") or os.environ.get("UV_PROJECT_ENVIRONMENT"):
         return False
     with suppress(DpipError):  # `needs_of` reports it.
-        read = projects.read(path, ProjectFiles(confines_includes=True))
-        read.check_links()
+        parsed = projects.read(path, ProjectFiles(confines_includes=True))
+        parsed.check_links()
         if any(map(_changes_choice, install_settings("", os.environ))):
             return False
-        return has_indexes_of_pip(read) and not _may_have_cutoff(read, ())
+        return has_indexes_of_pip(parsed) and not _may_have_cutoff(parsed, ())
     return False
 
 
@@ -148,7 +162,8 @@ def _is_project_anyway(project: UserProject, needs: Needs) -> bool:
     return is_project(project.path) and bool(project.folder.name)
 
 
-def _read(local: LocalProject, project: UserProject, target: Target) -> Needs:
+def _read_needs(local: LocalProject, project: UserProject, target: Target) -> Needs:
+    """Return what a lock file or requirements need. An error in them becomes a concern."""
     path = project.path
     try:
         if project.lock is not None:
@@ -178,16 +193,16 @@ def _may_have_cutoff(project: UserProject, texts: Iterable[str]) -> bool:
     return any(map(_CUTOFF.search, (*texts, str(of_uv), str(of_tool), *variables)))
 
 
-def _about_uv_pip(setting: str, installer: Installer) -> Concern:
+def _doubt_about_ignored_setting(setting: str, installer: Installer) -> Concern:
     reason = f"{setting} is not taken into account"
     if installer is not Installer.PIP_INSTALL:
         return uncertain(reason)
-    # It is a setting of `uv pip`, about which a trial with pip says nothing.
+    # The setting is one of `uv pip`, about which a trial with pip says nothing.
     remedy = "to try `uv pip`, set UV_INDEX_STRATEGY=first-index and run `dpip prefetch --build`"
     return Concern(ConcernKind.OTHER_TOOL, reason, remedy)
 
 
-def _about_remote_file(url: str) -> Concern:
+def _doubt_about_remote_file(url: str) -> Concern:
     return Concern(
         ConcernKind.REMOTE_FILE,
         f"each install reads {bare_url(url)}, which dpip does not keep",
@@ -196,10 +211,11 @@ def _about_remote_file(url: str) -> Concern:
 
 
 def _shown_repositories(path: Path, files: ProjectFiles) -> Iterator[GitSource]:
+    """Yield the git dependencies that a command finds by itself in the files that were read."""
     # A command reads the files that a requirements file includes, but not the projects in it.
-    for each, text in files.texts.items():
-        is_own_project = each.suffix == ".toml" and each.resolve() == path.resolve()
-        if is_own_project or each.suffix.lower() in {".txt", ".in"}:
+    for file, text in files.texts.items():
+        is_own_project = file.suffix == ".toml" and file.resolve() == path.resolve()
+        if is_own_project or file.suffix.lower() in {".txt", ".in"}:
             yield from sources_in(text)
 
 
@@ -214,6 +230,7 @@ def _texts_beside(folders: Iterable[Path]) -> Iterator[str]:
 
 
 def _digests_of_inputs(folder: Path) -> Iterator[str]:
+    """Yield a hash of each file from which a local project's build may compute dependencies."""
     for path in build_inputs(folder):
         with suppress(UsageError):
             yield digest_of([path.name, ProjectFiles().text(path)])

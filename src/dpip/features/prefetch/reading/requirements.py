@@ -12,7 +12,7 @@ from dpip.base.errors import UsageError
 from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain, unsolved
 from dpip.features.prefetch.reading.advice import advice_to_lock
 from dpip.features.prefetch.reading.needs import InstallRequest, Needs, Requirements
-from dpip.features.prefetch.reading.pythons import minor
+from dpip.features.prefetch.reading.pythons import minor_version
 from dpip.features.prefetch.reading.settings import (
     with_builds,
     with_settings,
@@ -36,8 +36,8 @@ if TYPE_CHECKING:
 def needs_of_requirements(local: LocalProject, project: UserProject, target: Target) -> Needs:
     """Return what a file needs. Raises DpipError."""
     path, tool, files = project.path, project.tool, project.files
-    if path.name == tool.project_file != PROJECT_FILE:
-        # dpip reads the requirements of no other project file.
+    if path.name == tool.project_file and path.name != PROJECT_FILE:
+        # Such as a Pipfile. dpip reads the requirements of no project file but pyproject.toml.
         concerns = _hidden_dependencies(local, target, f"it has no {tool.lock_name}")
         return with_settings(Needs(concerns=tuple(concerns)), project)
     built = [path.parent.absolute()] if is_project(path) and project.is_package else []
@@ -65,44 +65,50 @@ def _requirements(local: LocalProject, project: UserProject, target: Target) -> 
     everything, *others = (inputs for inputs, _ in project.requirements)
     if not (everything.requirements or everything.repositories):
         return None
-    found = Requirements(
-        _selection(everything, target),
+    requirements = Requirements(
+        _install_request(everything, target),
         for_other_targets=tuple(everything.for_other_targets),
     )
     if project.tool.project_file:
-        found = replace(found, universal=",".join(everything.requires_python.values()))
+        requirements = replace(
+            requirements, universal=",".join(everything.requires_python.values())
+        )
     elif not local.requirement:
-        found = _with_settings_of_uv_pip(found, project.path.parent)
+        requirements = _with_settings_of_uv_pip(requirements, project.path.parent)
     if not others:
-        return found
+        return requirements
     extras = tuple(filter(None, dependencies_of(project.folder)[1]))
-    production, *requests = (_selection(inputs, target) for inputs in others)
-    named = zip([*extras, *group_names(project.folder.document)], requests, strict=False)
-    return replace(found, parts=tuple(named), production=production, extras=extras)
+    production, *requests = (_install_request(inputs, target) for inputs in others)
+    by_name = zip([*extras, *group_names(project.folder.document)], requests, strict=False)
+    return replace(requirements, parts=tuple(by_name), production=production, extras=extras)
 
 
-def _with_settings_of_uv_pip(found: Requirements, folder: Path) -> Requirements:
+def _with_settings_of_uv_pip(requirements: Requirements, folder: Path) -> Requirements:
     """Add what would change the choice if `uv pip` installed a file of pip."""
     # The variables name files, which `UserProject.ignored_settings` reports.
     settings = settings_of_uv_pip(folder, {**os.environ, "UV_CONSTRAINT": "", "UV_OVERRIDE": ""})
     limits = []
-    for line in settings.joined("constraint-dependencies") + settings.joined(
-        "override-dependencies"
-    ):
-        with suppress(UsageError):  # uv reports invalid settings itself.
-            limits.append(parse_dependency(str(line)))
-    older = (
-        x for x in ("exclude-newer", "resolution") if (settings.value(x) or "highest") != "highest"
+    for key in ("constraint-dependencies", "override-dependencies"):
+        for line in settings.joined(key):
+            with suppress(UsageError):  # uv reports invalid settings itself.
+                limits.append(parse_dependency(str(line)))
+    choosing_older = []
+    for key in ("exclude-newer", "resolution"):
+        value = settings.value(key)
+        if value and value != "highest":
+            choosing_older.append(key)
+    return replace(
+        requirements, limits_of_uv_pip=tuple(limits), older_choices_of_uv_pip=tuple(choosing_older)
     )
-    return replace(found, limits_of_uv_pip=tuple(limits), older_choices_of_uv_pip=tuple(older))
 
 
-def _selection(inputs: ProjectInputs, target: Target) -> InstallRequest:
+def _install_request(inputs: ProjectInputs, target: Target) -> InstallRequest:
     request = to_request(inputs, target)
     return InstallRequest(request, tuple(inputs.repositories), tuple(inputs.limits_by_url))
 
 
 def _concerns(local: LocalProject, project: UserProject, target: Target) -> Iterator[Concern]:
+    """Yield the concerns about a file's requirements that show without resolving them."""
     inputs, tool = project.settings, project.tool
     for reason in (*inputs.problems, *inputs.not_on_index):
         if reason in inputs.dynamic:
@@ -137,6 +143,6 @@ def _hidden_dependencies(project: LocalProject, target: Target, reason: str) -> 
         # This remains after a trial install has found the dependencies.
         yield Concern(ConcernKind.NO_LOCK, "there is no lock file", remedy)
     else:
-        command = project.build_command([minor(target.python)])
+        command = project.build_command([minor_version(target.python)])
         remedy = f"run `{command}`, which runs its code"
         yield Concern(ConcernKind.HIDDEN_DEPENDENCIES, reason, remedy, needs_build=True)

@@ -32,14 +32,16 @@ if TYPE_CHECKING:
 def mark_incidental(tasks: Sequence[InstallTask], places: Sequence[Path]) -> list[InstallTask]:
     """Return the same tasks, with a mark on those that merely lie below a named project."""
     folders = [place.resolve() for place in places if place.is_dir()]
-    projects = {folder: _project_folders(folder, tasks) for folder in folders}
-    own_folders = set().union(*projects.values())
+    project_folders = {folder: _project_folders(folder, tasks) for folder in folders}
+    own_folders = set().union(*project_folders.values())
     marked = []
     for task in tasks:
         folder = task.project.folder.resolve()
         # The user may have named a folder of examples as well as the project above it.
-        nearest = next((path for path in (folder, *folder.parents) if path in projects), None)
-        is_below_project = nearest is not None and bool(projects[nearest])
+        nearest = next(
+            (path for path in (folder, *folder.parents) if path in project_folders), None
+        )
+        is_below_project = nearest is not None and bool(project_folders[nearest])
         is_own = task.project.is_named or folder in own_folders
         marked.append(replace(task, is_incidental=is_below_project and not is_own))
     return marked
@@ -78,7 +80,7 @@ def _is_real_project(task: InstallTask) -> bool:
 
 
 def apply_selection(tasks: Sequence[InstallTask], selection: PartSelection) -> list[InstallTask]:
-    """Return the tasks that `--package` leaves. Raises UsageError for an unknown name."""
+    """Return the tasks that remain with `--package`. Raises UsageError for an unknown name."""
     if not any(_is_unreadable(task) for task in tasks if not task.is_incidental):
         _check_names(tasks, selection)
     kept = list(tasks)
@@ -122,14 +124,17 @@ def _is_unreadable(task: InstallTask) -> bool:
 
 
 def _check_names(tasks: Sequence[InstallTask], selection: PartSelection) -> None:
+    """Raise UsageError for a selected package, group or extra that no project has."""
     choices = [task.needs.choice for task in tasks if task.needs.choice]
     # Any project can be chosen as a package. Only then do its groups and extras count.
     packages = {name for choice in choices for name in choice.offered.packages}
-    own = [task.needs.choice for task in tasks if task.needs.choice and not task.is_incidental]
+    own_choices = [
+        task.needs.choice for task in tasks if task.needs.choice and not task.is_incidental
+    ]
     if selection.packages:
-        own = [choice for choice in choices if choice.selection.packages]
-    groups = {name for choice in own for name in choice.offered.groups}
-    extras = {name for choice in own for name in choice.offered.extras}
+        own_choices = [choice for choice in choices if choice.selection.packages]
+    groups = {name for choice in own_choices for name in choice.offered.groups}
+    extras = {name for choice in own_choices for name in choice.offered.extras}
     for kind, asked_for, offered in (
         ("package", selection.packages, packages),
         ("group", (*selection.groups, *selection.no_groups), groups),

@@ -16,7 +16,7 @@ from dpip.base.files.text import text_of
 from dpip.base.units import short_list
 from dpip.cli.text import printable
 from dpip.features.prefetch.reading.needs import LocalProject
-from dpip.features.prefetch.reading.pythons import ENVIRONMENT
+from dpip.features.prefetch.reading.pythons import VENV_MARKER
 from dpip.features.prefetch.reading.unread import is_never_read
 from dpip.projects import conda
 from dpip.projects.files import ProjectFiles
@@ -70,19 +70,19 @@ def find(places: Iterable[Path]) -> FoundFiles:
         _require_readable(place)
         if not place.is_dir():
             if not is_never_read(place):
-                _add(projects, _as_locked(_given_by_name(place), reader))
+                _add_project(projects, _as_locked(_given_by_name(place), reader))
             continue
         for folder, files in _walk(place, unreadable):
-            for path in map(folder.joinpath, _named(folder, files)):
+            for path in map(folder.joinpath, _project_files_among(folder, files)):
                 if is_readable(path):
-                    _add(projects, _as_locked(LocalProject(path, place), reader))
+                    _add_project(projects, _as_locked(LocalProject(path, place), reader))
                 else:
                     unreadable.append(path)
             if len(scripts) < MAX_SCRIPTS:
                 scripts += map(folder.joinpath, _unlocked_scripts(files))
     if unreadable:
         _warn_of_unreadable(unreadable)
-    others = [path for path in scripts[:MAX_SCRIPTS] if _key(path) not in projects]
+    others = [path for path in scripts[:MAX_SCRIPTS] if _identity_of(path) not in projects]
     return FoundFiles(tuple(projects.values()), tuple(others), tuple(unreadable))
 
 
@@ -92,30 +92,30 @@ def projects_in(folders: Iterable[Path]) -> list[LocalProject]:
     reader, unreadable = ProjectFiles(), list[Path]()
     for place in filter(os.path.isdir, folders):
         for folder, files in islice(_walk(place, unreadable), 1):
-            for name in _named(folder, files):
-                _add(projects, _as_locked(LocalProject(folder / name, place), reader))
+            for name in _project_files_among(folder, files):
+                _add_project(projects, _as_locked(LocalProject(folder / name, place), reader))
     if unreadable:
         _warn_of_unreadable(unreadable)
     return list(projects.values())
 
 
 def projects_among(skipped: Iterable[Path]) -> list[LocalProject]:
-    """Return those skipped paths that are known to name packages, unlike most folders."""
+    """Return the projects among unreadable paths: files, and folders named `requirements`."""
     # Unlike `Path.is_dir`, this raises no error.
-    paths = [x for x in skipped if x.name == "requirements" or not os.path.isdir(x)]  # noqa: PTH112
+    paths = [path for path in skipped if path.name == "requirements" or not os.path.isdir(path)]  # noqa: PTH112
     return [LocalProject(path) for path in paths]
 
 
-def _add(projects: dict[Path, LocalProject], new: LocalProject) -> None:
+def _add_project(projects: dict[Path, LocalProject], project: LocalProject) -> None:
     """Add a file, which several arguments or several members of a workspace may lead to."""
-    key = _key(new.path)
-    known = projects.get(key, new)
+    key = _identity_of(project.path)
+    merged = projects.get(key, project)
     members: tuple[str, ...] = ()
-    if known.members and new.members:
-        members = tuple(sorted({*known.members, *new.members}))
-    if new.is_named:
-        known = new
-    projects[key] = replace(known, members=members)
+    if merged.members and project.members:
+        members = tuple(sorted({*merged.members, *project.members}))
+    if project.is_named:
+        merged = project
+    projects[key] = replace(merged, members=members)
 
 
 def _as_locked(project: LocalProject, files: ProjectFiles) -> LocalProject:
@@ -145,7 +145,8 @@ def _possible_locks(name: str) -> list[str]:
     return list(filter(is_lock, locks))
 
 
-def _key(path: Path) -> Path:
+def _identity_of(path: Path) -> Path:
+    """Return a path that is the same however a file was found. A linked file stays itself."""
     return path.parent.resolve() / path.name
 
 
@@ -156,6 +157,7 @@ def _given_by_name(path: Path) -> LocalProject:
 
 
 def _unlocked_scripts(files: Sequence[str]) -> list[str]:
+    """Return the names of the files that may be scripts, and have no lock file."""
     names = set(files)
     possible = (name for name in files if "." not in name or is_script(name))
     return [name for name in possible if f"{name}.lock" not in names]
@@ -188,7 +190,7 @@ def is_readable(path: Path) -> bool:
 
 
 def _walk(place: Path, unreadable: list[Path]) -> Iterator[tuple[Path, list[str]]]:
-    """Yield each folder with the names of its files, and add those that are `unreadable`."""
+    """Yield each folder with the names of its files. Unreadable ones go to `unreadable`."""
     walk = os.walk(place, onerror=lambda error: unreadable.append(Path(error.filename)))
     for count, (name, folders, files) in enumerate(walk):
         if count == MAX_FOLDERS:
@@ -201,7 +203,9 @@ def _walk(place: Path, unreadable: list[Path]) -> Iterator[tuple[Path, list[str]
             unreadable.append(folder)
             folders.clear()
             continue
-        folders[:] = sorted(each for each in folders if not is_skipped(folder / each))
+        folders[:] = sorted(
+            subfolder for subfolder in folders if not is_skipped(folder / subfolder)
+        )
         yield folder, sorted(files)
 
 
@@ -212,7 +216,7 @@ def is_skipped(folder: Path) -> bool:
     if "{{" in folder.name:
         return True  # A template of cookiecutter or copier, whose files are not valid yet.
     # Unlike `Path.is_file`, this raises no error in a folder that cannot be read.
-    return any(map(os.path.isfile, (folder / ENVIRONMENT, folder / WHEELHOUSE_LIST)))
+    return any(map(os.path.isfile, (folder / VENV_MARKER, folder / WHEELHOUSE_LIST)))
 
 
 def _warn_of_unreadable(paths: Iterable[Path]) -> None:
@@ -220,31 +224,47 @@ def _warn_of_unreadable(paths: Iterable[Path]) -> None:
     sys.stderr.write(f"warning: skipped what cannot be read: {printable(listed)}\n")
 
 
-def _named(folder: Path, files: Sequence[str]) -> list[str]:
+def _project_files_among(folder: Path, files: Sequence[str]) -> list[str]:
     """Return the files that name packages: locks, unlocked projects and requirements files."""
+    _warn_of_wrong_case(folder, files)
     locks = [name for name in files if is_lock(name)]
-    # To pip on Windows and macOS, the case of these names makes no difference.
-    lower = {name.lower() for name in files}
-    texts = [name for name in files if name.lower().endswith(".txt")]
-    # Once such a file is compiled, the result is what gets installed.
-    texts += [
-        x for x in files if x.lower().endswith(".in") and f"{x[:-3].lower()}.txt" not in lower
-    ]
-    # Only the name tells: a file such as base.txt is often installed and also included with `-c`.
-    texts = [name for name in texts if "constraint" not in name.lower()]
-    if folder.absolute().name.lower() != "requirements":
-        texts = [name for name in texts if "requirements" in name.lower()]
-    for name in files:
-        if (usual := _USUAL_SPELLINGS.get(name.lower(), name)) not in files:
-            line = f"{folder / name} is not read, because tools look for {usual}; rename it"
-            sys.stderr.write(f"warning: {printable(line)}\n")
-    projects = [name for name in PROJECT_FILES[:2] if name in files][:1]
-    # Inside a package, setup.py is usually an ordinary module.
-    is_in_package = projects == ["setup.py"] and "__init__.py" in files
-    if is_in_package and not re.search("setuptools|distutils", text_of(folder / "setup.py")):
-        projects = []
-    if PIPENV.project_file in files:
-        projects.insert(0, PIPENV.project_file)
+    projects = _project_definitions(folder, files)
     unlocked = [name for name in projects if set(locks).isdisjoint(_possible_locks(name))]
     of_conda = [name for name in files if conda.has_pip_section(folder / name)]
-    return [*locks, *unlocked, *texts, *of_conda]
+    return [*locks, *unlocked, *_requirements_files(folder, files), *of_conda]
+
+
+def _requirements_files(folder: Path, files: Sequence[str]) -> list[str]:
+    """Return the requirements files among the files of a folder, judged by their names."""
+    # To pip on Windows and macOS, the case of these names makes no difference.
+    in_lower_case = {name.lower() for name in files}
+    names = [name for name in files if name.lower().endswith(".txt")]
+    # Once a .in file is compiled, the result is what gets installed.
+    inputs = [name for name in files if name.lower().endswith(".in")]
+    names += [name for name in inputs if f"{name[:-3].lower()}.txt" not in in_lower_case]
+    # Only the name tells: a file such as base.txt is often installed and also included with `-c`.
+    names = [name for name in names if "constraint" not in name.lower()]
+    if folder.absolute().name.lower() == "requirements":
+        return names
+    return [name for name in names if "requirements" in name.lower()]
+
+
+def _project_definitions(folder: Path, files: Sequence[str]) -> list[str]:
+    """Return a folder's Pipfile, and its pyproject.toml or else its setup.py, if it has them."""
+    names = [name for name in PROJECT_FILES[:2] if name in files][:1]
+    # Inside a package, setup.py is usually an ordinary module.
+    is_in_package = names == ["setup.py"] and "__init__.py" in files
+    if is_in_package and not re.search("setuptools|distutils", text_of(folder / "setup.py")):
+        names = []
+    if PIPENV.project_file in files:
+        names.insert(0, PIPENV.project_file)
+    return names
+
+
+def _warn_of_wrong_case(folder: Path, files: Sequence[str]) -> None:
+    """Warn of a file such as `pipfile`, which tools do not find under that spelling."""
+    for name in files:
+        usual = _USUAL_SPELLINGS.get(name.lower(), name)
+        if usual not in files:
+            line = f"{folder / name} is not read, because tools look for {usual}; rename it"
+            sys.stderr.write(f"warning: {printable(line)}\n")

@@ -27,7 +27,8 @@ if TYPE_CHECKING:
 
 def with_settings(needs: Needs, project: UserProject) -> Needs:
     """Add the indexes and the limits of a project, and a concern for each ignored setting."""
-    settings, (deciding, others, _) = project.settings, project.not_understood
+    settings = project.settings
+    deciding, others, _ = project.not_understood
     links = (url for url in settings.find_links if "://" in url and not is_link_page(url))
     ignored = [*deciding, *others]
     ignored += (f"--find-links {bare_url(url)} is not taken into account" for url in links)
@@ -39,6 +40,7 @@ def with_settings(needs: Needs, project: UserProject) -> Needs:
 
 
 def _limits(tool: Tool, settings: ProjectInputs, pip: ProjectInputs) -> ToolLimits:
+    """Return the limits in a project's `settings`, and in those of `pip` if the tool obeys them."""
     limits = ToolLimits(
         formats=FormatControl(frozenset(settings.no_binary), frozenset(settings.only_binary)),
         exclude_newer=settings.exclude_newer,
@@ -61,15 +63,15 @@ def with_builds(needs: Needs, folders: Iterable[Path], files: ProjectFiles) -> N
     """Add what the builds of local projects require."""
     builds, concerns = [], list(needs.concerns)
     for folder in dict.fromkeys(folders):
-        real = folder.resolve()
+        resolved = folder.resolve()
         try:
             root = ProjectFolder(folder, files).root
             sourced = root.sourced_names
-            build = build_needs(build_files(folder, files), real.name, sourced)
+            build = build_needs(build_files(folder, files), resolved.name, sourced)
         except DpipError as error:
             concerns.append(unsolved(error.message))
             build = BuildNeeds(())
         builds.append(LocalBuild(folder, build))
         if build.doubt:
-            concerns.append(unbuilt(build.doubt, real.name, str(real), build))
+            concerns.append(unbuilt(build.doubt, resolved.name, str(resolved), build))
     return replace(needs, builds=tuple(builds), concerns=tuple(concerns))

@@ -27,15 +27,15 @@ from dpip.features.prefetch.reading.needs import (
 )
 from dpip.features.prefetch.reading.project import is_for_pip, needs_of
 from dpip.features.prefetch.reading.pythons import (
-    Candidate,
+    PythonCandidate,
     Pythons,
     first_deciding,
-    minor,
+    minor_version,
     other_implementation,
     shown_path,
+    shown_version,
     unsupported_request,
     whole_version,
-    without_stand_ins,
 )
 from dpip.features.prefetch.reading.scope import apply_selection, mark_incidental
 from dpip.features.prefetch.reading.search import find
@@ -75,22 +75,23 @@ class PrefetchRequest:
 
     places: Sequence[Path]
     pythons: Sequence[str] = ()
-    """The default is the Python that a project's tool would take on this machine, and guesses."""
+    """The values of `--python`. Without any, a project gets its tool's Python, and guesses."""
     platforms: Sequence[str] = ()
-    """The default is this machine. A name such as "linux" stands for every version of a system."""
+    """The values of `--platform`; empty for this machine. "linux" stands for all its versions."""
     all_versions: bool = False
-    """Whether this machine and a tag such as "manylinux_2_28_x86_64" stand for those too."""
+    """Whether this machine, or a tag such as "manylinux_2_28_x86_64", means all versions too."""
     requirements: Sequence[str] = ()
     """The values of `--with`. Each is resolved by itself, for the Pythons of the projects."""
     excluded: frozenset[str] = frozenset()
     selection: PartSelection | None = None
 
-    def machines(self, usual_pythons: Sequence[Candidate]) -> Iterator[Machines]:
+    def machines(self, usual_pythons: Sequence[PythonCandidate]) -> Iterator[Machines]:
         """Yield each Python on each platform. Raises UsageError.
 
         `usual_pythons` are for a request that names none, as `Pythons.candidates` returns them.
         """
-        for python, place, is_guess in _all_deciding(self.pythons, "--python") or usual_pythons:
+        named = _all_deciding(self.pythons, "--python")
+        for python, place, is_guess in named or usual_pythons:
             if not self.platforms:
                 target = self._target(python, None)
                 yield Machines(
@@ -109,14 +110,15 @@ class PrefetchRequest:
 
     def _target(self, python: str, platform: str | None) -> Target:
         target, own = _target(whole_version(python), platform), _target(None, platform)
-        if not self.pythons and minor(python) == minor(own.python):
-            # This interpreter knows its tags best.
+        if not self.pythons and minor_version(python) == minor_version(own.python):
+            # For dpip's own version, the running interpreter knows the wheel tags best.
             return structs.replace(target, tags=own.tags)
         return target
 
 
-def _all_deciding(versions: Iterable[str], place: str) -> list[Candidate]:
-    return [Candidate(version, place) for version in dict.fromkeys(versions)]
+def _all_deciding(versions: Iterable[str], place: str) -> list[PythonCandidate]:
+    """Return a candidate for each version, none of which is a guess."""
+    return [PythonCandidate(version, place) for version in dict.fromkeys(versions)]
 
 
 @lru_cache(maxsize=64)
@@ -144,18 +146,20 @@ def read_projects(
     for project in found.projects:
         chosen = replace(project, selection=request.selection)
         tasks += _tasks_of(chosen, request, (), pythons, remote)
-    usual = _pythons_of_tasks(tasks)
+    usual_pythons = _pythons_of_tasks(tasks)
     for requirement in dict.fromkeys(request.requirements):
-        tasks += _tasks_of(_project_of_argument(requirement), request, usual, pythons, remote)
+        tasks += _tasks_of(
+            _project_of_argument(requirement), request, usual_pythons, pythons, remote
+        )
     tasks = mark_incidental(_without_covered_projects(tasks, request.places), request.places)
     if request.selection:
         tasks = apply_selection(tasks, request.selection)
 
     commands: list[Recording] = []
     for folder in folders_in(request.places, recordings):
-        of_folder = [each for each in recordings[folder] if each.trial is None]
+        of_folder = [recording for recording in recordings[folder] if recording.trial is None]
         commands += of_folder
-        tasks += _tasks_of_additions(folder, of_folder, request, usual)
+        tasks += _tasks_of_additions(folder, of_folder, request, usual_pythons)
 
     credentials = _credentials_in_variables(request.places)
     for number, task in enumerate(tasks):
@@ -165,16 +169,16 @@ def read_projects(
             other_recordings=tuple(commands),
             excluded=request.excluded,
         )
-    unread = _unread(request.places, tasks, found.scripts, recordings)
+    unread = _uncovered_unread_files(request.places, tasks, found.scripts, recordings)
     return ReadProjects(tuple(tasks), unread, found.skipped)
 
 
-def _pythons_of_tasks(tasks: Sequence[InstallTask]) -> list[Candidate]:
+def _pythons_of_tasks(tasks: Sequence[InstallTask]) -> list[PythonCandidate]:
     """Return a candidate for each minor version of some tasks. It is a guess if all of them are."""
-    by_minor: dict[str, Candidate] = {}
+    by_minor: dict[str, PythonCandidate] = {}
     for task in sorted(tasks, key=lambda task: task.machines.is_guess):
         machines = task.machines
-        candidate = Candidate(task.target.python, machines.python_from, machines.is_guess)
+        candidate = PythonCandidate(task.target.python, machines.python_from, machines.is_guess)
         by_minor.setdefault(task.python, candidate)
     return list(by_minor.values())
 
@@ -209,34 +213,48 @@ def _project_of_argument(requirement: str) -> LocalProject:
 def _tasks_of(
     project: LocalProject,
     request: PrefetchRequest,
-    usual_pythons: Sequence[Candidate],
+    usual_pythons: Sequence[PythonCandidate],
     pythons: Pythons,
     remote: RemoteIncludes,
 ) -> Iterator[InstallTask]:
+    """Yield a task for each Python and platform on which a project needs anything."""
     # conda brings the Python that its file names.
-    in_file = None if request.pythons else conda.pythons_of(project.path)
-    of_conda = in_file or []
-    own = [version for version in of_conda if version == minor(_target(None, None).python)]
-    given = _all_deciding(request.pythons or own or of_conda[:1], project.path.name)
+    of_conda = None if request.pythons else conda.pythons_of(project.path)
+    named = _all_deciding(request.pythons or _preferred_of_conda(of_conda or []), project.path.name)
     for_pip = is_for_pip(project)
     tool = PIP if for_pip else tool_of(project.path)
-    versions = given or usual_pythons or _candidates(project, tool, pythons)
+    versions = named or usual_pythons or _candidates(project, tool, pythons)
     for machines in request.machines(versions):
         needs = needs_of(project, machines.target, remote)
         if needs is None:
             continue
-        if not given and (concern := _about_python(project, tool, machines.target, pythons)):
-            needs = replace(needs, concerns=(*needs.concerns, concern))
-        if in_file is not None and len(in_file) != 1:
-            reason = "it admits several versions of Python, and conda may choose another one"
-            if not in_file:
-                reason = "dpip finds no version of Python 3 that fits its line about Python"
-            doubt = uncertain(reason, "name each one that you need with --python")
-            needs = replace(needs, concerns=(*needs.concerns, doubt))
+        concerns = list(needs.concerns)
+        if not named and (
+            concern := _concern_about_python(project, tool, machines.target, pythons)
+        ):
+            concerns.append(concern)
+        if of_conda is not None and len(of_conda) != 1:
+            concerns.append(_doubt_about_conda(of_conda))
+        needs = replace(needs, concerns=tuple(concerns))
         yield InstallTask(project, machines, needs, is_for_pip=for_pip)
 
 
-def _candidates(project: LocalProject, tool: Tool, pythons: Pythons) -> list[Candidate]:
+def _preferred_of_conda(versions: Sequence[str]) -> Sequence[str]:
+    """Return one of the Pythons that a file of conda admits: dpip's own, or else the first."""
+    own = minor_version(_target(None, None).python)
+    return [own] if own in versions else versions[:1]
+
+
+def _doubt_about_conda(versions: Sequence[str]) -> Concern:
+    """Return the doubt about a file of conda that admits several versions of Python, or none."""
+    if versions:
+        reason = "it admits several versions of Python, and conda may choose another one"
+    else:
+        reason = "dpip finds no version of Python 3 that fits its line about Python"
+    return uncertain(reason, "name each one that you need with --python")
+
+
+def _candidates(project: LocalProject, tool: Tool, pythons: Pythons) -> list[PythonCandidate]:
     """Return a tool's Pythons. If the project may be another tool's, add that one's as guesses."""
     found = []
     for possible in dict.fromkeys([tool, tool_of(project.path)]):
@@ -244,22 +262,24 @@ def _candidates(project: LocalProject, tool: Tool, pythons: Pythons) -> list[Can
     return first_deciding(found)
 
 
-def _about_python(
+def _concern_about_python(
     project: LocalProject, tool: Tool, target: Target, pythons: Pythons
 ) -> Concern | None:
-    chosen = pythons.chosen(tool)
-    if chosen is None:
+    """Return a concern if a tool may take another Python than the target's, or lacks that one."""
+    variable = pythons.variable(tool)
+    if variable and pythons.version_in_variable(tool) is None:
         return uncertain(f"the variable {tool.name.upper()}_PYTHON is not taken into account")
-    if tool is UV and not chosen and (other := other_implementation(project.folder)):
+    obeys_version_file = tool is UV and variable is None
+    if obeys_version_file and (other := other_implementation(project.folder)):
         reason = f".python-version names {other}, but the files are chosen for CPython"
         return Concern(ConcernKind.OTHER_TOOL, reason)
-    if tool is UV and not chosen and (request := unsupported_request(project.folder)):
+    if obeys_version_file and (request := unsupported_request(project.folder)):
         reason = f"dpip cannot tell which Python uv takes for {request} in .python-version"
         return uncertain(reason, "name it with --python")
     if pythons.is_installed(target.python, project.path, tool):
         return None
-    python = without_stand_ins(target.python, target)
-    remedy = f"run `uv python install {python}` while you are connected" if tool is UV else ""
+    python = shown_version(target.python)
+    remedy = f"run `uv python install {python}` while you are connected" if tool is UV else None
     return Concern(ConcernKind.NO_PYTHON, f"Python {python} is not installed", remedy)
 
 
@@ -289,36 +309,43 @@ def _without_covered_projects(
             is_covered = is_locked or _depends_on(task, other)
             if is_covered and other.project not in left_out:
                 left_out.setdefault(task.project, other.project)
-    for whole in dict.fromkeys(left_out.values()):
-        # That is what everybody expects of the members of a workspace.
+    _mention_covered_projects(left_out)
+    return [task for task in tasks if task.project not in left_out]
+
+
+def _mention_covered_projects(covering: Mapping[LocalProject, LocalProject]) -> None:
+    """Say which projects are left out. `covering` maps each to the file that installs it."""
+    for whole in dict.fromkeys(covering.values()):
+        # Members of a workspace need no note: everybody expects them to be installed with it.
         parts = [
             str(project)
-            for project, covering in left_out.items()
-            if covering == whole and root_folder(project.folder.resolve()) != whole.folder.resolve()
+            for project, file in covering.items()
+            if file == whole and root_folder(project.folder.resolve()) != whole.folder.resolve()
         ]
         if parts:
             line = f"note: {short_list(parts)} counts only as {whole} installs it"
             sys.stderr.write(f"{printable(line)}, with the other packages there\n")
-    return [task for task in tasks if task.project not in left_out]
 
 
 def _depends_on(task: InstallTask, other: InstallTask) -> bool:
     """Return whether a task may ask an index for a package that another has from elsewhere."""
     if task.project == other.project:
         return False
-    others = other.built_folders - task.built_folders - {task.project.folder.resolve()}
-    if others and other.needs.has_concern(ConcernKind.HIDDEN_DEPENDENCIES):
+    built_by_other = other.built_folders - task.built_folders - {task.project.folder.resolve()}
+    if built_by_other and other.needs.has_concern(ConcernKind.HIDDEN_DEPENDENCIES):
         return True  # Their names, or what they require, are known only after a build.
     if task.needs.requirements is None:
         return False
-    given = task.needs.requirements.everything.requirements
-    return any(each.requirement.name in other.needs.not_from_index for each in given)
+    lines = task.needs.requirements.everything.requirements
+    return any(line.requirement.name in other.needs.not_from_index for line in lines)
 
 
 def _credentials_in_variables(places: Sequence[Path]) -> dict[str, Login]:
+    """Return the logins in variables for the indexes that the named folders declare."""
     # Variables know an index by its name only. Any project below could claim it for its own host.
+    folders = places if len(places) == 1 else [Path.cwd(), *places]
     credentials: dict[str, Login] = {}
-    for folder in [Path.cwd(), *places] if len(places) != 1 else places:
+    for folder in folders:
         credentials |= credentials_in_variables(folder.resolve(), os.environ)
     return credentials
 
@@ -328,10 +355,12 @@ def _credentials_in_variables(places: Sequence[Path]) -> dict[str, Login]:
 
 def folders_in(places: Sequence[Path], recordings: Recordings) -> Iterator[Path]:
     """Yield the folders with recordings in and below some `places`, and beside those of files."""
-    tops = [each.resolve() for each in filter(os.path.isdir, places)]
-    beside = {working_directory(each).resolve() for each in filter(os.path.isfile, places)}
+    named_folders = [place.resolve() for place in filter(os.path.isdir, places)]
+    folders_of_files = {
+        working_directory(place).resolve() for place in filter(os.path.isfile, places)
+    }
     for folder in filter(os.path.isdir, recordings):
-        if folder in beside or any(map(folder.is_relative_to, tops)):
+        if folder in folders_of_files or any(map(folder.is_relative_to, named_folders)):
             yield folder
 
 
@@ -340,7 +369,7 @@ def recordings_of(
 ) -> Iterator[tuple[Path, list[Recording]]]:
     """Yield by folder all recordings in the folders of a request, and the trials of its projects.
 
-    With values of `--with`, they are only the trials of those. Raises UsageError.
+    With values of `--with`, only the trials of those values are yielded. Raises UsageError.
     """
     folders: list[Path] = []
     projects = list(map(project_of_requirement, request.requirements))
@@ -349,10 +378,16 @@ def recordings_of(
         # A file may have got a lock file since its trial.
         projects += [*find(request.places).projects, *map(LocalProject, request.places)]
     identities = {project.identity for project in projects}
-    for folder, own in recordings.items():
+    for folder, of_folder in recordings.items():
         if folder in folders:
-            yield folder, list(own)
-        elif trials := [each for each in own if each.trial and each.trial.project in identities]:
+            yield folder, list(of_folder)
+            continue
+        trials = [
+            recording
+            for recording in of_folder
+            if recording.trial and recording.trial.project in identities
+        ]
+        if trials:
             yield folder, trials
 
 
@@ -362,46 +397,59 @@ def with_trials(task: InstallTask, recordings: Recordings) -> InstallTask:
         return task
     wanted = task.project.identity, task.needs.digest
     of_folder = recordings.get(working_directory(task.project.path).resolve(), ())
-    trials = [x for x in of_folder if x.trial and (x.trial.project, x.trial.digest) == wanted]
+    trials = [
+        recording
+        for recording in of_folder
+        if recording.trial and (recording.trial.project, recording.trial.digest) == wanted
+    ]
+    matching = list(filter(task.has_platform_and_python_of, trials))
     # A trial with another Python or platform proves nothing, but is the best guess there is.
-    return replace(
-        task, recordings=tuple(filter(task.has_platform_and_python_of, trials)) or tuple(trials)
-    )
+    return replace(task, recordings=tuple(matching or trials))
 
 
 def _tasks_of_additions(
     folder: Path,
     commands: Sequence[Recording],
     request: PrefetchRequest,
-    usual: Sequence[Candidate],
+    usual: Sequence[PythonCandidate],
 ) -> Iterator[InstallTask]:
     """Yield the tasks for what the commands in a folder have fetched."""
-    filenames = [file.filename for each in commands for file in each.files]
+    filenames = [file.filename for command in commands for file in command.files]
     if not filenames:
         return
-    project, here = LocalProject(shown_path(folder), is_additions=True), _target(None, None)
+    project = LocalProject(shown_path(folder), is_additions=True)
     credentials = credentials_in(configured_indexes(folder, os.environ))
     # One command may install for several Pythons, and its wheels show which.
     compiled_for = platforms.pythons_of(filenames)
-    used = sorted(set(compiled_for).union(*(each.pythons for each in commands)))
-    # Whoever names a Python wants each command to work with it.
-    groups = [_pythons_of(each) for each in commands if each.files] if request.pythons else [used]
-    recorded = _all_deciding(compiled_for or used or [here.python], "the recorded commands")
-    for machines in request.machines(recorded if compiled_for else usual or recorded):
-        found = (x for pythons in groups for x in _about_commands(pythons, machines.target))
-        concerns = tuple(dict.fromkeys(found))
-        needs = Needs(credentials=credentials, concerns=concerns)
+    used = sorted(set(compiled_for).union(*(command.pythons for command in commands)))
+    if request.pythons:
+        # Whoever names a Python wants each command to work with it.
+        pythons_by_command = [_pythons_of(command) for command in commands if command.files]
+    else:
+        pythons_by_command = [used]
+
+    if usual and not compiled_for:
+        candidates = usual
+    else:
+        versions = compiled_for or used or [_target(None, None).python]
+        candidates = _all_deciding(versions, "the recorded commands")
+    for machines in request.machines(candidates):
+        concerns: list[Concern] = []
+        for pythons in pythons_by_command:
+            concerns += _doubts_about_commands(pythons, machines.target)
+        needs = Needs(credentials=credentials, concerns=tuple(dict.fromkeys(concerns)))
         yield InstallTask(project, machines, needs, tuple(commands))
 
 
 def _pythons_of(command: Recording) -> list[str]:
+    """Return the Pythons with which a command has run, or for which its wheels are."""
     compiled_for = platforms.pythons_of([file.filename for file in command.files])
     return sorted({*command.pythons, *compiled_for})
 
 
-def _about_commands(pythons: Sequence[str], target: Target) -> Iterator[Concern]:
+def _doubts_about_commands(pythons: Sequence[str], target: Target) -> Iterator[Concern]:
     """Yield why commands that have run with some `pythons` may need more on a target."""
-    python = minor(target.python)
+    python = minor_version(target.python)
     if platforms.platform_of(target) != platforms.platform_of(_target(None, None)):
         yield uncertain("they were fetched on another platform, so the command may need more")
     elif pythons and python not in pythons:
@@ -411,15 +459,15 @@ def _about_commands(pythons: Sequence[str], target: Target) -> Iterator[Concern]
         )
 
 
-def _unread(
+def _uncovered_unread_files(
     places: Sequence[Path],
     tasks: Sequence[InstallTask],
     scripts: Sequence[Path],
     recordings: Recordings,
 ) -> tuple[UnreadFile, ...]:
     """Return the unread files whose program has not run since they last changed."""
-    folders = [each for each in places if each.is_dir()]
-    folders += [shown_path(working_directory(each)) for each in places if not each.is_dir()]
+    folders = [place for place in places if place.is_dir()]
+    folders += [shown_path(working_directory(place)) for place in places if not place.is_dir()]
     folders += [task.project.folder for task in tasks]
     files = [*unread_files(folders), *filter(None, map(unread_script, scripts))]
     covered = {
@@ -428,5 +476,5 @@ def _unread(
         for recording in of_folder
         for version in recording.covered
     }
-    left = [file for file in files if not file.is_among(covered)]
-    return tuple(sorted(left, key=lambda file: file.path))
+    not_covered = [file for file in files if not file.is_among(covered)]
+    return tuple(sorted(not_covered, key=lambda file: file.path))

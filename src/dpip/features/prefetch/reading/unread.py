@@ -26,16 +26,23 @@ if TYPE_CHECKING:
 
 
 class FileKind(NamedTuple):
-    """The `files` of a program, each with a pattern or a test for whether it asks for packages."""
+    """The files of one program, and the `advice` for getting the packages that they ask for.
+
+    `files` maps each name to a pattern or a test that tells whether its text asks for packages. The
+    empty pattern matches any text.
+    """
 
     program: str
     advice: str
     files: Mapping[str, str | Callable[[str], bool]]
     needs_repositories: bool = False
     """Whether the advice records git repositories, which a wheelhouse cannot hold."""
+    has_conda_packages: bool = False
+    """Whether the packages are conda's, and so the project's own dependencies."""
 
 
 def _has_remote_hooks(text: str) -> bool:
+    """Return whether a configuration of pre-commit has hooks that need a download."""
     for repository in yaml.items(yaml.value(yaml.root_or_none(text), "repos")):
         place, hooks = yaml.value(repository, "repo"), yaml.items(yaml.value(repository, "hooks"))
         if place is not None and place.value not in ("local", "meta"):
@@ -46,7 +53,7 @@ def _has_remote_hooks(text: str) -> bool:
 
 
 _TOX_SECTION = r"(?m)^\[(tox|tox:tox|testenv.*)\]"
-_CONDA = "dpip does not carry the packages of conda, so bring them with"
+_CONDA_ADVICE = "dpip does not carry the packages of conda, so bring them with"
 KINDS = (
     FileKind(
         "tox",
@@ -66,26 +73,34 @@ KINDS = (
         {".pre-commit-config.yaml": _has_remote_hooks},
         needs_repositories=True,
     ),
-    FileKind("pixi", f"{_CONDA} pixi-pack", {"pixi.lock": "", "pixi.toml": ""}),
-    FileKind("conda-lock", f"{_CONDA} conda-pack", {"conda-lock.yml": ""}),
+    FileKind(
+        "pixi",
+        f"{_CONDA_ADVICE} pixi-pack",
+        {"pixi.lock": "", "pixi.toml": ""},
+        has_conda_packages=True,
+    ),
+    FileKind(
+        "conda-lock", f"{_CONDA_ADVICE} conda-pack", {"conda-lock.yml": ""}, has_conda_packages=True
+    ),
     # Its `pip:` section is read (`projects/conda.py`).
     FileKind(
         "",
-        f"{_CONDA} conda-pack or from a mirror; it reads only the `pip:` section",
+        f"{_CONDA_ADVICE} conda-pack or from a mirror; it reads only the `pip:` section",
         dict.fromkeys(("environment.yml", "environment.yaml"), conda.has_dependencies),
+        has_conda_packages=True,
     ),
 )
 SCRIPT = FileKind("uv", "name each script that you need as an argument", {})
-"""dpip can read the inline metadata of a script (PEP 723), but does so only if it is named."""
+"""A script with inline metadata (PEP 723). dpip reads that only if the user names the script."""
 MAX_SCRIPT_START = 2**16
-"""Bytes of a Python file that are searched for it."""
+"""Number of bytes of a Python file that are searched for inline metadata."""
 MAX_NAMED = 5
-_READ_TOO = frozenset({"pyproject.toml", "setup.cfg", "environment.yml", "environment.yaml"})
+_PARTLY_READ = frozenset({"pyproject.toml", "setup.cfg", "environment.yml", "environment.yaml"})
 """The files of which dpip reads another part."""
 
 
 class UnreadFile(NamedTuple):
-    """A file of some kind. `version` changes with its name, its kind and its text."""
+    """A file that asks for packages. `version` is a hash of its name, kind and text."""
 
     path: Path
     kind: FileKind
@@ -93,20 +108,23 @@ class UnreadFile(NamedTuple):
 
     @property
     def description(self) -> str:
-        """Its path, or the part of it that dpip does not read."""
-        if self.path.name in _READ_TOO:
+        """The file's path, or the part of the file that dpip does not read."""
+        if self.path.name in _PARTLY_READ:
             return f"{self.kind.program} in {self.path}"
         return str(self.path)
 
     def is_among(self, covered: Collection[tuple[Path, str]]) -> bool:
-        """Return whether it has run. `covered` has versions, with the folders of commands."""
+        """Return whether a recorded command has run this version of the file.
+
+        `covered` has the folder of each command with each of its `Recording.covered`.
+        """
         folder = self.path.parent.resolve()
         if self.kind is SCRIPT:
-            return any((each, self.version) in covered for each in (folder, *folder.parents))
+            return any((parent, self.version) in covered for parent in (folder, *folder.parents))
         return (folder, self.version) in covered
 
     def as_json(self) -> dict[str, str]:
-        """Return it for `--json`."""
+        """Return the file for `--json`."""
         return {
             "file": str(self.path),
             "tool": self.kind.program or "conda",
@@ -116,18 +134,22 @@ class UnreadFile(NamedTuple):
 
 def is_never_read(path: Path) -> bool:
     """Return whether dpip reads nothing in a file, even if the user names it."""
-    is_known = path.name not in _READ_TOO and any(path.name in kind.files for kind in KINDS)
+    is_known = path.name not in _PARTLY_READ and any(path.name in kind.files for kind in KINDS)
     # A noxfile.py may say, as any script can, what it needs in order to start.
     return is_known and "# /// script" not in text_of(path)
 
 
 def unread_files(folders: Iterable[Path]) -> Iterator[UnreadFile]:
-    """Yield those that are directly in some folders."""
-    for folder in {each.resolve(): each for each in reversed([*folders])}.values():
+    """Yield the unread files that are directly in some folders."""
+    # Of several paths to one folder, the first is shown.
+    by_real_path = {folder.resolve(): folder for folder in reversed([*folders])}
+    for folder in by_real_path.values():
         for kind in KINDS:
             for name, pattern in kind.files.items():
-                asks = re.compile(pattern).search if isinstance(pattern, str) else pattern
-                if (text := text_of(folder / name)) and asks(text):
+                asks_for_packages = (
+                    re.compile(pattern).search if isinstance(pattern, str) else pattern
+                )
+                if (text := text_of(folder / name)) and asks_for_packages(text):
                     digest = hashlib.sha256(ascii((name, kind.program, text)).encode())
                     yield UnreadFile(folder / name, kind, digest.hexdigest())
 
@@ -148,7 +170,7 @@ def unread_script(path: Path) -> UnreadFile | None:
 
 
 def for_wheelhouse(files: Iterable[UnreadFile]) -> tuple[UnreadFile, ...]:
-    """Return the same files without advice after which no wheelhouse could be made."""
+    """Return the files with other advice where the usual one would rule out a wheelhouse."""
     advice = "a wheelhouse cannot hold its git repositories; use --format car if you need them"
     changed = []
     for file in files:
@@ -171,7 +193,7 @@ def mention(
     others = []
     for file in files:
         # Unlike those of tox and the like, conda's packages are the project's own dependencies.
-        if file.kind.advice.startswith(_CONDA):
+        if file.kind.has_conda_packages:
             line = f"{file.path} asks for packages that are not included: {file.kind.advice}"
             sys.stderr.write(f"warning: {printable(line)}\n")
         else:

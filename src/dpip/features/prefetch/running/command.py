@@ -23,9 +23,9 @@ from dpip.client.proxy.report import ProxyReport
 from dpip.client.run.tool_run import run_through_node
 from dpip.features.prefetch import platforms
 from dpip.features.prefetch.reading import unread
-from dpip.features.prefetch.reading.pythons import Pythons, minor
+from dpip.features.prefetch.reading.pythons import Pythons, minor_version
 from dpip.features.prefetch.recordings import Recording, digest_of, save_recording
-from dpip.features.prefetch.running.observed import observed_files, wheels_in
+from dpip.features.prefetch.running.observed_files import observed_files, wheels_in
 from dpip.features.prefetch.running.scratch import scratch_folder
 from dpip.features.team.status import ensure_current
 from dpip.projects.uv import is_script
@@ -45,9 +45,9 @@ if TYPE_CHECKING:
     from dpip.features.prefetch.recordings import RecordedFile
     from dpip.settings import Settings
 
-_CACHES = ("PIP_CACHE_DIR", "UV_CACHE_DIR", "PRE_COMMIT_HOME")
-"""Not poetry's: it also has the virtual environments, which the user wants to keep."""
-_FOR_UV = {
+_CACHE_VARIABLES = ("PIP_CACHE_DIR", "UV_CACHE_DIR", "PRE_COMMIT_HOME")
+"""The caches that are emptied. Poetry's is not, because it has the user's virtual environments."""
+_UV_VARIABLES = {
     # The environments outlive the cache, so they must not have symbolic links into it.
     "UV_LINK_MODE": "copy",
     # uv would ask GitHub's API for the commit of a branch, and git would never see that name.
@@ -67,17 +67,19 @@ def record(
 
     Raises DpipError.
     """
-    # Before the command: without a node, it would run for nothing.
+    # The node is checked first: without it, the command would run for nothing.
     node = HomeNode(settings, ensure_current(settings))
     folder, report = Path.cwd(), ProxyReport(is_recording=True)
     # `uvx tox` fetches tox itself, and so seems to have fetched something, even if tox does not.
-    reuses = (folder / ".tox").exists() and may_reuse_tox_environments(command)
-    # Before the command: afterwards, a Python that is asked for its version may run a new package.
+    may_reuse_environments = (folder / ".tox").exists() and may_reuse_tox_environments(command)
+    # Looked up first: after the command, starting a Python may run a newly installed package.
     usual_pythons = Pythons(os.environ).candidates_for_command(command)
     with scratch_folder(settings.home) as caches, _output_to_stderr(as_json):
-        variables = {name: str(caches / name.lower()) for name in _CACHES} | _FOR_UV
+        variables = {name: str(caches / name.lower()) for name in _CACHE_VARIABLES} | _UV_VARIABLES
         fallback = "nothing is kept"
-        code = run_through_node(command, fallback, features, variables=variables, report=report)
+        exit_code = run_through_node(
+            command, fallback, features, variables=variables, report=report
+        )
         built = []
         # Without isolation, a build fetches nothing, and so does not show what it needs.
         options = possible_installer_options(command)
@@ -89,23 +91,25 @@ def record(
 
     warnings = [f"not kept: {problem}" for problem in problems]
     if not files:
-        warnings.append(_why_nothing(command))
-    elif reuses:
+        warnings.append(_why_nothing_was_fetched(command))
+    elif may_reuse_environments:
         warnings.append("tox may have reused environments in .tox; run this again with --recreate")
-    elif code:
-        warnings.append(f"the command has failed with exit code {code}, so it may need more")
+    elif exit_code:
+        warnings.append(f"the command has failed with exit code {exit_code}, so it may need more")
     sys.stderr.writelines(f"warning: {printable(line)}\n" for line in warnings)
 
     lines = []
     if files:
         recording = _recording(command, files, usual_pythons, is_whole=not warnings)
-        save_recording(settings.home, folder, replace(recording, has_failed=code != 0))
+        save_recording(settings.home, folder, replace(recording, has_failed=exit_code != 0))
         packages = counted(len({file.name for file in files}), "package")
         lines.append(f"Added {packages} to this project, for offline use and for snapshots")
     names = sorted({file.filename for file in files})
-    result = {"files": names, "not_kept": problems, "exit_code": code}
+    result = {"files": names, "not_kept": problems, "exit_code": exit_code}
     print_result(result, *lines, as_json=as_json, is_prose=True)
-    return code or int(bool(problems))
+    if exit_code:
+        return exit_code
+    return 1 if problems else 0
 
 
 def _recording(
@@ -116,13 +120,15 @@ def _recording(
     is_whole: bool,
 ) -> Recording:
     """Return the recording of a command. `is_whole`: it has fetched all that it needs."""
-    pythons = platforms.pythons_of(file.filename for file in files) or pythons_named_in(command)
-    pythons = pythons or list(usual_pythons)
+    compiled_for = platforms.pythons_of(file.filename for file in files)
+    pythons = compiled_for or pythons_named_in(command) or list(usual_pythons)
     covered: tuple[str, ...] = ()
     if is_whole:
         covered = tuple(file.version for file in _files_run_by(command))
     platform = platforms.platform_of(current_target())
-    return Recording(digest_of(command), files, platform, tuple(map(minor, pythons)), covered)
+    return Recording(
+        digest_of(command), files, platform, tuple(map(minor_version, pythons)), covered
+    )
 
 
 def pythons_named_in(command: Sequence[str]) -> list[str]:
@@ -132,7 +138,10 @@ def pythons_named_in(command: Sequence[str]) -> list[str]:
 
 
 def _files_run_by(command: Sequence[str]) -> Iterator[unread.UnreadFile]:
-    programs = {x for x in environment_managers_in(command) if not only_prints(x, command)}
+    """Yield the files, such as tox.ini or a script, whose packages a command installs."""
+    programs = {
+        program for program in environment_managers_in(command) if not only_prints(program, command)
+    }
     for file in unread.unread_files([Path.cwd()]):
         if file.kind.program in programs:
             yield file
@@ -141,7 +150,7 @@ def _files_run_by(command: Sequence[str]) -> Iterator[unread.UnreadFile]:
             yield script
 
 
-def _why_nothing(command: Sequence[str]) -> str:
+def _why_nothing_was_fetched(command: Sequence[str]) -> str:
     tool = package_tool(command)
     if tool.clear_cache_command:
         return (

@@ -31,8 +31,10 @@ def scratch_folder(home: Path) -> Iterator[Path]:
     with contextlib.ExitStack() as stack:
         with disk_errors(parent):
             parent.mkdir(0o700, parents=True, exist_ok=True)
-            new = tempfile.TemporaryDirectory("", "dpip-", parent, ignore_cleanup_errors=True)
-            folder = Path(stack.enter_context(new)).resolve()
+            temporary = tempfile.TemporaryDirectory(
+                prefix="dpip-", dir=parent, ignore_cleanup_errors=True
+            )
+            folder = Path(stack.enter_context(temporary)).resolve()
             stack.callback(try_lock(folder / IN_USE))
             # The home may itself be in /tmp, or in a project.
             end_searches_at(folder)

@@ -38,11 +38,11 @@ from dpip.features.prefetch.fetching.fetch import plan_without_wheels
 from dpip.features.prefetch.platforms import platform_of
 from dpip.features.prefetch.reading.files import RemoteIncludes, files_of
 from dpip.features.prefetch.reading.needs import Installer
-from dpip.features.prefetch.reading.pythons import ENVIRONMENT
+from dpip.features.prefetch.reading.pythons import VENV_MARKER
 from dpip.features.prefetch.reading.search import is_readable
 from dpip.features.prefetch.recordings import RecordedFile, Recording, Trial, digest_of
 from dpip.features.prefetch.running import trial_settings
-from dpip.features.prefetch.running.observed import installed_in, observed_files, wheels_in
+from dpip.features.prefetch.running.observed_files import installed_in, observed_files, wheels_in
 from dpip.features.prefetch.running.scratch import scratch_folder
 from dpip.projects.conda import is_environment_file
 from dpip.projects.files import ProjectFiles, repository_of
@@ -60,14 +60,14 @@ if TYPE_CHECKING:
     from dpip.client.run.tool_additions import ToolAdditions
     from dpip.features.prefetch.planning.plan import Plan
     from dpip.features.prefetch.reading.needs import InstallTask
-    from dpip.features.prefetch.running.observed import SeenPackage
+    from dpip.features.prefetch.running.observed_files import ObservedFiles, SeenPackage
     from dpip.resolver.search.facts import Dependencies
 
 MAX_COPY = 2 * 2**30
 """Bytes of a repository that are copied, without the objects of git."""
 MAX_REASON = 500
 _PIP_SECTION = "pip-section-of-environment.txt"
-"""As conda does, a trial gives pip that section in a file beside the environment.yml."""
+"""The file beside an environment.yml in which a trial gives pip the `pip:` section, like conda."""
 _NOT_COPIED = frozenset({"node_modules", "__pycache__", ".tox", ".nox", ".pdm-python"})
 _PROXIES = ("HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "http_proxy", "https_proxy", "all_proxy")
 _ERROR = re.compile(r"(?i)^\W*(?:\w*error\b|failed\b|unable\b)|\[\w+Error\]")
@@ -75,17 +75,17 @@ _CAUSE = re.compile(r"(?i)(?:cause:|caused by:|[├╰]─▶) *")
 """How uv begins each line below an error. The last one has the real reason."""
 
 
-class _Run(NamedTuple):
-    """How one install has ended. `error` is empty if it has succeeded."""
+class _InstallRun(NamedTuple):
+    """How one install has ended. `error` is None if it has succeeded."""
 
-    error: str
+    error: str | None
     report: ProxyReport
     installed: tuple[SeenPackage, ...] = ()
     cached: tuple[SeenPackage, ...] = ()
-    own: Dependencies | None = None
+    project_metadata: Dependencies | None = None
     """The metadata of the project itself, if that was installed."""
-    without_extras: _Run | None = None
-    """The run that has shown the extras for this one. An extra may hold a version back."""
+    without_extras: _InstallRun | None = None
+    """The earlier run that has shown the project's extras. Its versions may differ from these."""
 
     @property
     def other_hosts(self) -> set[str]:
@@ -109,7 +109,7 @@ class TrialInstall:
         trial = Trial(task.project.identity, task.needs.digest)
         files: tuple[RecordedFile, ...] = ()
         try:
-            trial, files = self._try(trial)
+            trial, files = self._install_twice(trial)
         except DpipError as error:
             trial = replace(trial, failure=error.message)
         except (OSError, ValueError) as error:
@@ -118,85 +118,104 @@ class TrialInstall:
         identity = digest_of([trial.project, task.python, platform, *task.chosen_parts])
         return Recording(identity, files, platform, (task.python,), trial=trial)
 
-    def with_unchosen(self, recording: Recording, *, quiet: bool) -> Recording:
-        """Add to a new recording what dpip would still ask about, but the tool has not chosen.
+    def with_rejected_releases(self, recording: Recording, *, quiet: bool) -> Recording:
+        """Add to a new recording the releases that dpip would plan, but the tool did not take.
 
         With the dependencies that the builds have shown, dpip may backtrack to other source
-        archives than the tool, or ask about a newer release. No further trial would end that.
+        archives than the tool, or find a newer release. No further trial would end these doubts, so
+        they are recorded as settled.
         """
         while (trial := recording.trial) and not trial.failure:
             task = dataclasses.replace(self.task, recordings=(recording,))
             plan = plan_without_wheels(task, self.node.settings, quiet=quiet)
             sources = set(plan.unbuilt_sources).difference(trial.sources)
             if not (sources and trial.has_everything):
-                newer = [each.newer_release for each in plan.concerns if each.newer_release]
+                newer = [
+                    concern.newer_release for concern in plan.concerns if concern.newer_release
+                ]
                 planned = tuple(sorted(plan.releases))
                 trial = replace(trial, newer_releases=tuple(newer), planned=planned)
                 return replace(recording, trial=trial)
-            # With these, the tool's solution takes the place of dpip's, so the plan changes again.
+            # With these sources, the tool's solution replaces dpip's, so the plan changes again.
             trial = replace(trial, sources=(*trial.sources, *sorted(sources)))
             recording = replace(recording, trial=trial)
         return recording
 
-    def _try(self, trial: Trial) -> tuple[Trial, tuple[RecordedFile, ...]]:
+    def _install_twice(self, trial: Trial) -> tuple[Trial, tuple[RecordedFile, ...]]:
+        """Install with and without the network; return the completed trial and its files."""
         command, online, has_everything = self._install_most()
         # The value of --with may have a password.
         shown = re.sub(r"://\S+", "://…", " ".join(command))
         if online.error:
             raise UsageError(f"`{shown}` fails even with the network: {online.error}")
 
-        # Later plans get the same repositories again, and with the commits that they have then.
-        planned = {RecordedFile.named(x.filename, "").repository for x in self.plan.other_files}
-        runs = [online, *filter(None, [online.without_extras])]
-        fetched = dict.fromkeys(each for run in runs for each in run.report.fetched_repositories)
-        repositories = [each for each in fetched if repository_name(each.project) not in planned]
-        built = [each for run in runs for each in (*run.installed, *run.cached)]
-        urls = {url for run in runs for url in run.report.archive_urls}
-        files, problems = observed_files(self.node, urls, repositories, built, quiet=True)
+        files, problems = self._fetched_by(online)
         trial = replace(
             trial,
-            commits=tuple(each.commit for each in self.plan.commits),
+            commits=tuple(recorded.commit for recorded in self.plan.commits),
             command=shown,
             has_everything=has_everything,
-            installed=tuple(each.as_tried() for each in online.installed),
+            installed=tuple(package.as_tried() for package in online.installed),
             sources=self.plan.unbuilt_sources,
         )
         if plain := online.without_extras:
-            trial = replace(trial, without_extras=tuple(x.as_tried() for x in plain.installed))
-        if online.own:
-            trial = replace(trial, package=online.own.name, extras=online.own.extras)
+            without_extras = tuple(package.as_tried() for package in plain.installed)
+            trial = replace(trial, without_extras=without_extras)
+        if metadata := online.project_metadata:
+            trial = replace(trial, package=metadata.name, extras=metadata.extras)
         if error := self._error_without_network(command, online) or "; ".join(problems):
             trial = replace(trial, failure=f"`{shown}` fails without the network: {error}")
         return trial, files
 
-    def _install_most(self) -> tuple[Sequence[str], _Run, bool]:
-        """Install with the network; return the command, its run, and whether that is everything."""
+    def _fetched_by(self, online: _InstallRun) -> ObservedFiles:
+        """Return the files that an install has fetched, except the repositories of the plan."""
+        runs = [online]
+        if online.without_extras:
+            runs.append(online.without_extras)
+        # Later plans get the same repositories again, and with the commits that they have then.
+        planned = {
+            RecordedFile.named(file.filename, "").repository for file in self.plan.other_files
+        }
+        fetched = dict.fromkeys(
+            source for run in runs for source in run.report.fetched_repositories
+        )
+        unplanned = [source for source in fetched if repository_name(source.project) not in planned]
+        built = [package for run in runs for package in (*run.installed, *run.cached)]
+        urls = {url for run in runs for url in run.report.archive_urls}
+        return observed_files(self.node, urls, unplanned, built, quiet=True)
+
+    def _install_most(self) -> tuple[Sequence[str], _InstallRun, bool]:
+        """Install as many extras and groups as possible, with the network.
+
+        Returns the command, its run, and whether it has installed all of them.
+        """
         requirements = self.task.needs.requirements
         commands = self._commands(requirements.extras if requirements else ())
         for command in commands:
             run = self._install(command, {})
             if not run.error:
                 break
-        if requirements or not run.own:
-            return command, run, command == commands[0] and not self._lacks_locked(run)
+        if requirements or not run.project_metadata:
+            return command, run, command == commands[0] and not self._omits_locked_packages(run)
 
         # Only now are the extras known, and pip has no option for all of them.
-        widest = self._commands(run.own.extras)[0]
+        widest = self._commands(run.project_metadata.extras)[0]
         if widest in commands:
-            return command, run, command == widest and not self._lacks_locked(run)
+            return command, run, command == widest and not self._omits_locked_packages(run)
         with_extras = self._install(widest, {})
         if with_extras.error:
             return command, run, False
         return widest, with_extras._replace(without_extras=run), True
 
-    def _lacks_locked(self, run: _Run) -> bool:
+    def _omits_locked_packages(self, run: _InstallRun) -> bool:
         """Return whether a run has left out a part of a lock file for which it has no option."""
         if not tool_of(self.task.project.path).may_omit_locked_groups:
             return False
-        installed = {each.metadata.name for each in run.installed}
-        return any(each.name not in installed for each in self.task.needs.lock.packages)
+        installed = {package.metadata.name for package in run.installed}
+        return any(package.name not in installed for package in self.task.needs.lock.packages)
 
     def _commands(self, extras: Sequence[str]) -> list[tuple[str, ...]]:
+        """Return the commands to try, from the one that installs most to the plainest."""
         task, commands = self.task, self.task.project.install_commands(extras)
         if task.project.requirement:
             commands = [("pip", "install", task.project.requirement)]
@@ -208,23 +227,24 @@ class TrialInstall:
         trial_settings.require_own_destination(task, package_tool(commands[0]))
         return commands
 
-    def _error_without_network(self, command: Sequence[str], online: _Run) -> str:
-        """Return why a command fails without the network; "" if it succeeds."""
-        error, hosts = "", online.other_hosts - self.task.needs.remote_hosts
-        # With `-c URL` it is sure to fail, and the plan says so. A wheelhouse does not need that
-        # file, but it does need to know about the builds.
+    def _error_without_network(self, command: Sequence[str], online: _InstallRun) -> str | None:
+        """Return why a command fails without the network; None if it succeeds."""
+        error = None
+        hosts = online.other_hosts - self.task.needs.remote_hosts
+        # An install with `-c URL` is sure to fail offline, and the plan says so. It is not run, so
+        # that the trial still counts for a wheelhouse, which does not need that URL.
         if not self.task.needs.remote_hosts:
             with _without_network() as variables:
                 offline = self._install(command, variables)
             # Hosts on this machine are never reached through a proxy, so they have answered again.
             if not (offline.error or offline.other_hosts):
-                return ""
+                return None
             error, hosts = offline.error, hosts | offline.other_hosts
         if hosts:
             return f"the node does not keep what comes from {', '.join(sorted(hosts))}"
         return error
 
-    def _install(self, command: Sequence[str], variables: Mapping[str, str]) -> _Run:
+    def _install(self, command: Sequence[str], variables: Mapping[str, str]) -> _InstallRun:
         """Run a command in a new copy of the project, with a new environment."""
         if self.python is None:
             raise UsageError(f"Python {self.task.python} is not installed")
@@ -237,13 +257,13 @@ class TrialInstall:
                 with (folder / _PIP_SECTION).open("x", encoding="utf-8") as file:
                     file.write(files_of(self.task.project, RemoteIncludes()).text(path))
             create = (str(self.python), "-I", "-m", "venv", "--without-pip", str(environment))
-            if error := _run(create, work, os.environ):
+            if error := _run_command(create, work, os.environ):
                 raise UsageError(f"cannot create an environment with {self.python}: {error}")
             if package_tool(command) is UV:
                 original = working_directory(self.task.project.path)
                 trial_settings.bring_settings_of_uv(original, folder, work)
             of_pip = trial_settings.bring_settings_of_pip(environment)
-            variables = {**_isolating(environment, caches), **of_pip, **variables}
+            variables = {**_isolating_variables(environment, caches), **of_pip, **variables}
             report, fallback = ProxyReport(is_recording=True), "the project is not installed"
             opening = open_node_session(argv, fallback, variables, report, self.additions)
             with contextlib.chdir(folder), opening as session:
@@ -251,19 +271,20 @@ class TrialInstall:
                     raise NotRunning(f"{command[0]} cannot use the node")
                 if package_tool(command) is PIP:
                     argv = with_safe_path(*argv)
-                error = _run(argv, folder, session.environ_for_tools())
+                error = _run_command(argv, folder, session.environ_for_tools())
             if error:
-                return _Run(error, report)
+                return _InstallRun(error, report)
             installed = tuple(installed_in(environment))
-            return _Run(
-                "", report, installed, tuple(wheels_in(caches)), _built_in(folder, installed)
-            )
+            cached = tuple(wheels_in(caches))
+            metadata = _metadata_of_project(folder, installed)
+            return _InstallRun(None, report, installed, cached, metadata)
 
 
-def _built_in(folder: Path, installed: Sequence[SeenPackage]) -> Dependencies | None:
-    for each in installed:
-        if each.url.startswith("file:") and path_of(each.url) == folder:
-            return each.metadata
+def _metadata_of_project(folder: Path, installed: Sequence[SeenPackage]) -> Dependencies | None:
+    """Return the metadata of the package that was installed from a folder, if there is one."""
+    for package in installed:
+        if package.local_url and path_of(package.local_url) == folder:
+            return package.metadata
     return None
 
 
@@ -294,7 +315,7 @@ def _command_line(command: Sequence[str], environment: Path) -> Sequence[str]:
     raise UsageError(f"{tool} is not on PATH")
 
 
-def _isolating(environment: Path, cache: Path) -> dict[str, str]:
+def _isolating_variables(environment: Path, cache: Path) -> dict[str, str]:
     """Return the variables with which tools install into an environment, with an empty cache."""
     tools = ("PIP", "UV", "POETRY", "PDM", "PIPENV")
     return {
@@ -318,22 +339,29 @@ def _isolating(environment: Path, cache: Path) -> dict[str, str]:
     }
 
 
-def _run(command: Sequence[str | Path], folder: Path, environ: Mapping[str, str]) -> str:
-    """Run a command; return in one line why it has failed, or ""."""
+def _run_command(
+    command: Sequence[str | Path], folder: Path, environ: Mapping[str, str]
+) -> str | None:
+    """Run a command; return in one line why it has failed, or None if it has not."""
     with tempfile.TemporaryFile() as log:
         code = subprocess.call(
             command, cwd=folder, env=environ, stdin=subprocess.DEVNULL, stdout=log, stderr=log
         )
         if code == 0:
-            return ""
+            return None
         log.seek(max(0, log.tell() - 2**16))
         lines = [line.strip() for line in log.read().decode("utf-8", "replace").splitlines()]
-    lines = [line for line in lines if line] or [f"exit code {code}"]
+    return _reason_in([line for line in lines if line] or [f"exit code {code}"])
+
+
+def _reason_in(lines: Sequence[str]) -> str:
+    """Return the last error in the output of a tool, with its cause; or else the last line."""
     errors = [number for number, line in enumerate(lines) if _ERROR.search(line)]
-    reason, *below = lines[errors[-1] if errors else -1 :]
+    start = errors[-1] if errors else len(lines) - 1
+    reason, *below = lines[start:]
     if causes := [line[match.end() :] for line in below if (match := _CAUSE.match(line))]:
         reason += f": {causes[-1]}"
-    # It is stored, and a URL may have a password or a token.
+    # The reason is stored, and a URL may have a password or a token.
     return hide_secrets(reason)[:MAX_REASON]
 
 
@@ -346,14 +374,16 @@ def _copy(task: InstallTask, target: Path) -> Path:
     built = [build.folder for build in task.needs.builds]
     if task.project.requirement and not built:
         return folder  # Nothing there is built, and so nothing is changed.
-    around = [ProjectFolder(folder, ProjectFiles()).root.folder, *built]
+    needed_folders = [ProjectFolder(folder, ProjectFiles()).root.folder, *built]
     # An archive elsewhere is usually named by its absolute path, which works in a copy too.
     place = (task.project.place or folder).resolve()
     archives = [path for path in task.needs.local_archives if path.resolve().is_relative_to(place)]
-    around += [path.parent for path in (*task.needs.included_files, *archives)]
-    top = Path(os.path.commonpath([repository_of(folder, folder), *map(Path.resolve, around)]))
-    if Path.home().resolve().is_relative_to(top):
-        raise UsageError(f"the project would have to be copied with all of {top}")
+    needed_folders += [path.parent for path in (*task.needs.included_files, *archives)]
+    common_root = Path(
+        os.path.commonpath([repository_of(folder, folder), *map(Path.resolve, needed_folders)])
+    )
+    if Path.home().resolve().is_relative_to(common_root):
+        raise UsageError(f"the project would have to be copied with all of {common_root}")
     size = 0
 
     def ignored(parent: str, names: list[str]) -> set[str]:
@@ -364,13 +394,13 @@ def _copy(task: InstallTask, target: Path) -> Path:
             if path.name in _NOT_COPIED
             or path == target.parent
             or is_foreign(path, folder)
-            or os.path.isfile(path / ENVIRONMENT)  # noqa: PTH113 - this raises nothing
+            or os.path.isfile(path / VENV_MARKER)  # noqa: PTH113 - this raises nothing
             or not (path.is_symlink() or _can_be_copied(path))
         }
 
     def copy_file(source: str, copy: str) -> None:
         nonlocal size
-        if Path(source).is_relative_to(top / ".git" / "objects"):
+        if Path(source).is_relative_to(common_root / ".git" / "objects"):
             # git never changes them.
             with contextlib.suppress(OSError):
                 os.link(source, copy)
@@ -379,14 +409,14 @@ def _copy(task: InstallTask, target: Path) -> Path:
             size += Path(source).stat().st_size
         if size > MAX_COPY:
             raise UsageError(
-                f"{top} is too large to be copied: the limit is {format_limit(MAX_COPY)}",
+                f"{common_root} is too large to be copied: the limit is {format_limit(MAX_COPY)}",
                 hint="prefetch in a fresh clone, without data and build results",
             )
         shutil.copy2(source, copy)
 
-    copied = target / top.name
-    shutil.copytree(top, copied, symlinks=True, ignore=ignored, copy_function=copy_file)
-    return copied / folder.relative_to(top)
+    copied = target / common_root.name
+    shutil.copytree(common_root, copied, symlinks=True, ignore=ignored, copy_function=copy_file)
+    return copied / folder.relative_to(common_root)
 
 
 def _can_be_copied(path: Path) -> bool:

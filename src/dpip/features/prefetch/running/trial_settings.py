@@ -38,16 +38,19 @@ _DESTINATIONS = ("target", "prefix", "root")
 def needs_uv_pip(task: InstallTask, node_url: str) -> bool:
     """Return whether `uv pip` has to take the place of pip in the trial of a file of pip."""
     indexes, folder = task.needs.indexes, working_directory(task.project.path)
-    of_uv = uv.settings_of_uv_pip(folder, os.environ)
-    needed = _indexes_from_settings(indexes, of_uv, OwnUrls(node_url))
-    of_pip = (x.value for x in install_settings("", os.environ) if x.name.endswith("index-url"))
-    unknown_to_pip = needed.difference(index_roots(of_pip))
-    # uv asks an explicit index only for the packages that have it as their source.
-    explicit = (each for each in indexes.declared if each.is_explicit)
-    unknown_to_uv = needed.difference(
-        index_roots(x.url for x in (*uv.asked_indexes(of_uv), *explicit))
+    uv_settings = uv.settings_of_uv_pip(folder, os.environ)
+    needed = _indexes_from_settings(indexes, uv_settings, OwnUrls(node_url))
+    indexes_of_pip = (
+        setting.value
+        for setting in install_settings("", os.environ)
+        if setting.name.endswith("index-url")
     )
-    # Only uv reads them. They are for the dependencies of the project, and not for --with.
+    unknown_to_pip = needed.difference(index_roots(indexes_of_pip))
+    # uv asks an explicit index only for the packages that have it as their source.
+    explicit = [index for index in indexes.declared if index.is_explicit]
+    indexes_of_uv = (index.url for index in (*uv.asked_indexes(uv_settings), *explicit))
+    unknown_to_uv = needed.difference(index_roots(indexes_of_uv))
+    # Only uv reads sources. They are for the dependencies of the project, and not for --with.
     sources = ProjectFolder(folder, ProjectFiles()).sourced_names
     has_sources = sources and not task.project.requirement
 
@@ -61,18 +64,24 @@ def needs_uv_pip(task: InstallTask, node_url: str) -> bool:
     return True
 
 
-def _indexes_from_settings(indexes: Indexes, of_uv: UvSettings, own: OwnUrls) -> set[str]:
+def _indexes_from_settings(
+    indexes: Indexes, uv_settings: UvSettings, own_urls: OwnUrls
+) -> set[str]:
     """Return the indexes of a plan that a tool asks only if its own settings name them."""
-    of_setup = (x.url for x in uv.declared_indexes(of_uv) if x.name.startswith(SETUP_INDEX_PREFIX))
-    in_file = (x.url for x in indexes.asked if x.file and x.tool == PIP.name)
-    planned = set(indexes.urls).difference(index_roots((*in_file, *of_setup)))
-    return {url for url in planned if not (is_public_index(url) or own.is_node(url))}
+    from_dpip_setup = (
+        index.url
+        for index in uv.declared_indexes(uv_settings)
+        if index.name.startswith(SETUP_INDEX_PREFIX)
+    )
+    in_file = (index.url for index in indexes.asked if index.file and index.tool == PIP.name)
+    planned = set(indexes.urls).difference(index_roots((*in_file, *from_dpip_setup)))
+    return {url for url in planned if not (is_public_index(url) or own_urls.is_node(url))}
 
 
 def _deciding_settings_of_pip() -> list[str]:
     """Return the names of the settings, besides indexes, that a plan obeys and uv would not."""
-    obeyed = (x for x in install_settings("", os.environ) if x.effect == "obeyed")
-    names = {each.name for each in obeyed if each.switch is not False}
+    obeyed = (setting for setting in install_settings("", os.environ) if setting.effect == "obeyed")
+    names = {setting.name for setting in obeyed if setting.switch is not False}
     return sorted(name for name in names if is_deciding(name) or name in {"no-index", "find-links"})
 
 
@@ -80,7 +89,8 @@ def require_own_destination(task: InstallTask, tool: Tool) -> None:
     """Refuse the settings with which a tool would install into a folder of the user."""
     named = []
     if tool.reads_pip_settings:
-        named = [x.name for x in install_settings("", os.environ) if x.name in _DESTINATIONS]
+        pip_settings = install_settings("", os.environ)
+        named = [setting.name for setting in pip_settings if setting.name in _DESTINATIONS]
     elif task.needs.installer is not Installer.PROJECT_TOOL:
         settings = uv.settings_of_uv_pip(task.project.folder, os.environ)
         named = [key for key in _DESTINATIONS if settings.value(key)]
@@ -103,15 +113,16 @@ def bring_settings_of_pip(environment: Path) -> dict[str, str]:
     return variables
 
 
-def _as_url(place: str) -> str:
-    return place if "://" in place or place.startswith("file:") else Path(place).absolute().as_uri()
+def _as_url(path_or_url: str) -> str:
+    if "://" in path_or_url or path_or_url.startswith("file:"):
+        return path_or_url
+    return Path(path_or_url).absolute().as_uri()
 
 
 def bring_settings_of_uv(folder: Path, copy: Path, above_copy: Path) -> None:
     """Let uv find the same settings in the copy of a folder, even if they are above the project."""
-    wanted = {x: own for x, own in uv.settings_of_uv_pip(folder, os.environ).files.items() if own}
-    for path, settings in wanted.items():
-        if settings in uv.settings_of_uv_pip(copy, os.environ).files.values():
+    for path, settings in uv.settings_of_uv_pip(folder, os.environ).files.items():
+        if not settings or settings in uv.settings_of_uv_pip(copy, os.environ).files.values():
             continue
         if path.name == PROJECT_FILE:
             raise UsageError(f"uv's settings are in {path}, which is outside of the project")

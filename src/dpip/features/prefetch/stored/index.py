@@ -1,7 +1,7 @@
 """What a home has of one index, and of the archives that belong to none.
 
-An index is named by its URL, and the node's own index by `OWN`. Archives by URL and from pages of
---find-links are in `StoredUrls`.
+An index is named by its URL, and the node's own index by `NODE_INDEX`. Archives by URL and from
+pages of --find-links are in `StoredUrls`.
 """
 
 from __future__ import annotations
@@ -66,8 +66,8 @@ if TYPE_CHECKING:
 
 MAX_PAGES = 300
 """Number of parsed pages that are kept in memory."""
-OWN = "http://node.invalid/simple/"
-"""In place of a URL: the node's own index. All stored pages have their links below this host."""
+NODE_INDEX = "http://node.invalid/simple/"
+"""The URL that stands for the node's own index. Stored pages link to files on this host."""
 
 
 class SnapshotFiles(Protocol):
@@ -75,16 +75,16 @@ class SnapshotFiles(Protocol):
 
     @property
     def has_any(self) -> bool:
-        """Whether it uses any."""
+        """Whether the home uses any snapshot."""
         ...
 
     @property
     def for_other_hosts(self) -> SnapshotFiles | None:
-        """Those with which the node also answers for other hosts than its index."""
+        """The snapshots with which the node also answers for other hosts than its index."""
         ...
 
     def files_of(self, name: str) -> Sequence[File]:
-        """Return the files that they have of a project."""
+        """Return the files that the snapshots have of a project."""
         ...
 
     def offline_page(self, page: Project, catalog: Catalog) -> Project:
@@ -100,11 +100,12 @@ class _PagePart(NamedTuple):
 
 
 class StoredIndex:
-    """What a home has of one index. With a `guard`, what its rules withhold does not count.
+    """The pages and files that a home has of one index.
 
-    `routes` are those of the node's own index. Given the names of the `prefetched` files, these and
-    the pinned ones count even if the index has deleted them. An offline node answers with the files
-    of `snapshots` in the place of any index. `connection` is that of the tool, by default pip's.
+    With a `guard`, the files that its rules withhold do not count. `routes` are those of the node's
+    own index. If the names of the `prefetched` files are given, these files and the pinned ones
+    count even if the index has deleted them. An offline node adds the files of `snapshots` to any
+    index. `connection` has the settings of the tool, by default those of pip.
     """
 
     def __init__(
@@ -132,7 +133,7 @@ class StoredIndex:
         self.project = cache(self._read_project)
         """Returns a project with the files that are stored."""
         self.listed = lru_cache(MAX_PAGES)(self._read_listed)
-        """Returns a project with the files on its stored page that may be of a version, or all."""
+        """Returns a project with the listed files of one version, or of all versions for None."""
 
     @cached_property
     def connection(self) -> ConnectionSettings:
@@ -150,24 +151,28 @@ class StoredIndex:
             return None
         return replace(file, size=archive.size)
 
-    def why_not(self, file: CandidateFile) -> str:
-        """Return why an offline node would not serve a file; "" if it would."""
-        return self._why_not(self.key_of(file), file.filename)
+    def why_not_served(self, file: CandidateFile) -> str | None:
+        """Return why an offline node would not serve a file; None if it would."""
+        return self._why_not_served(self.key_of(file), file.filename)
 
-    def _why_not(self, key: str, filename: str) -> str:
+    def _why_not_served(self, key: str, filename: str) -> str | None:
         if reason := self._why_blocked(key, filename):
             return reason
-        return "" if self._catalog.stored_keys([key]) else f"{filename} is not stored"
+        if not self._catalog.stored_keys([key]):
+            return f"{filename} is not stored"
+        return None
 
-    def _why_blocked(self, key: str, filename: str) -> str:
+    def _why_blocked(self, key: str, filename: str) -> str | None:
         notice = self._guard and self._guard.about_file(key, filename)
-        return notice.message if notice and notice.kind is NoticeKind.BLOCKED else ""
+        if notice and notice.kind is NoticeKind.BLOCKED:
+            return notice.message
+        return None
 
     def is_offered_by_snapshot(self, file: CandidateFile) -> bool:
         """Return whether a snapshot lists a file that is not blocked. It need not be stored."""
         key = self.key_of(file)
         names = (project_from_filename(file.filename) or "", project_for_hash(key))
-        is_listed = any(each.sha256 == key for name in names for each in self.in_snapshots(name))
+        is_listed = any(entry.sha256 == key for name in names for entry in self.in_snapshots(name))
         return is_listed and not self._why_blocked(key, file.filename)
 
     def record(self, file: CandidateFile) -> FileRecord | None:
@@ -175,15 +180,18 @@ class StoredIndex:
         return self._catalog.file(self.key_of(file), file.filename)
 
     def key_of(self, file: CandidateFile) -> str:
-        """Return the key of a file from a stored page, or from the page that the node relayed."""
+        """Return the catalog's key for a file from a stored page, or from a relayed one.
+
+        For an unknown file it is "", under which the catalog finds nothing.
+        """
         if file.sha256:
             return file.sha256
         name, url = project_from_filename(file.filename) or "", location_of(file.url)
         listed = self._catalog.files_named(name, file.filename, listed=False)
-        for each in listed:
+        for record in listed:
             # The link is that of the index, or one that the node has made.
-            if location_of(each.url) == url or f"/files/{each.key}/" in url:
-                return each.key
+            if location_of(record.url) == url or f"/files/{record.key}/" in url:
+                return record.key
         return ""
 
     def page_record(self, name: str) -> PageRecord | None:
@@ -194,7 +202,7 @@ class StoredIndex:
         return None if self.needs_certificate(record.origin or self._index) else record
 
     def needs_certificate(self, url: str) -> bool:
-        """Return False for HTTPS on a trusted host, whose answers the node keeps apart."""
+        """Return whether the tool verifies a URL's host. Unverified answers are kept apart."""
         return not (url.startswith("https:") and self.connection.is_trusted(url))
 
     def has_page(self, name: str) -> bool:
@@ -208,7 +216,7 @@ class StoredIndex:
         record = self._catalog.page_record(name)
         if record is not None and record.source != DEFAULT_SOURCE:
             return True
-        # Each file of an install asks several times.
+        # The result is cached, because this is called several times for each file of an install.
         if (revision := self._catalog.revision(name)) is None:
             return False
         if revision not in self._links_to_ipfs:
@@ -222,10 +230,14 @@ class StoredIndex:
     def _read_project(self, name: str) -> ProjectPage | UnavailableFact:
         if (part := self._read_page(name, [], with_stored=True)) is None:
             return not_stored(name)
-        rows = {_key(row.url): row for row in part.offered.rows()}
+        rows = {_key_in_url(row.url): row for row in part.offered.rows()}
         stored = self._catalog.stored_keys(rows)
         notices = self._decisions(name, part.stored)
-        withheld = {x.filename: x.message for x in notices if x.kind is not NoticeKind.ALLOWED}
+        withheld = {
+            notice.filename: notice.message
+            for notice in notices
+            if notice.kind is not NoticeKind.ALLOWED
+        }
         present = [rows[key] for key in rows if key in stored]
         if offered := [row for row in present if row.filename not in withheld]:
             return part.offered.project_with(offered)
@@ -252,18 +264,23 @@ class StoredIndex:
     ) -> _PagePart | None:
         """Return a page after the node's steps that add files, or None if there is no page.
 
-        Of the stored page, only the files of `versions` need be read, and perhaps the stored ones.
+        The stored page is decoded only as far as needed: the files of `versions` (None means all),
+        and `with_stored` also the files that are in the store.
         """
         catalog = self._catalog
-        deleted, uploads = self._kept_after_deletion(name), None
+        deleted = self._kept_after_deletion(name)
+        uploads = None
         if self._routes and self._routes.extends(name):
             uploads = catalog.project(uploads_of(name))
-        added = [*self.in_snapshots(name), *deleted, *(uploads.files if uploads else ())]
+        added = [*self.in_snapshots(name), *deleted]
+        if uploads:
+            added += uploads.files
         # Each step compares a file only with its own release, unless its name does not show that.
         releases = (release_of(file.filename) for file in added)
+        are_releases_known = all(release and release[0] == name for release in releases)
         if not self.page_record(name):
             stored = None
-        elif versions is None or not all(release and release[0] == name for release in releases):
+        elif versions is None or not are_releases_known:
             stored = catalog.project(name)
         else:
             versions = [*versions, *(version_in(file.filename) for file in added)]
@@ -276,7 +293,9 @@ class StoredIndex:
             page = with_uploads(page, uploads.files)
         if stored is None and not page.files:
             return None
-        return _PagePart(stored, StoredProjectPage(render(page).json, name, OWN, self._index))
+        return _PagePart(
+            stored, StoredProjectPage(render(page).json, name, NODE_INDEX, self._index)
+        )
 
     def _stored_part(
         self, name: str, versions: Sequence[str], *, with_stored: bool
@@ -300,6 +319,7 @@ class StoredIndex:
         return page_parts.part_of_project(self._catalog, name, choose)
 
     def _kept_after_deletion(self, name: str) -> list[File]:
+        """Return the prefetched or pinned files of a project that its index has deleted."""
         if self._prefetched is None:
             return []
         catalog = self._catalog
@@ -329,9 +349,11 @@ class StoredIndex:
             return metadata_without_build(path, file)
 
     def sha256_of(self, file: CandidateFile) -> str:
-        """Return the hash of a stored file, even if its page has none."""
+        """Return the hash of a stored file, even if its page has none; "" for an unknown file."""
         record = self.record(file)
-        return (record and record.sha256) or file.sha256 or ""
+        if record and record.sha256:
+            return record.sha256
+        return file.sha256 or ""
 
     @contextmanager
     def opened(self, file: CandidateFile) -> Iterator[Path]:
@@ -373,40 +395,41 @@ class StoredUrls(StoredIndex):
             hashes = {"sha256": archive.sha256} if archive.sha256 else {}
             return (File(archive.filename, archive.url, hashes),)
         if url not in self._links:
-            indexes = (
-                stored_links(self._catalog, as_requested(url), verify_tls=verify_tls)
-                for verify_tls in {True, self.needs_certificate(url)}
-            )
-            index = next(filter(None, indexes), None)
-            if index is None or (page := index.project(LINKS)) is None:
+            page = self._stored_link_page(url)
+            if page is None:
                 # The node answers with the files of its snapshots, which are on their own pages.
                 return () if self._snapshots and self._snapshots.has_any else None
             self._links[url] = tuple(file for file in page.files if index_root(file.url))
             self._linked_urls.update(file.url for file in self._links[url])
         return self._links[url]
 
-    def is_place_of(self, file: CandidateFile) -> bool:
-        """Return whether a file is from no index: it has none, or a page that was read has it."""
+    def _stored_link_page(self, url: str) -> Project | None:
+        """Return a stored page of --find-links. For a trusted host, an unverified one counts."""
+        for verify_tls in {True, self.needs_certificate(url)}:
+            if catalog := stored_links(self._catalog, as_requested(url), verify_tls=verify_tls):
+                return catalog.project(LINKS)
+        return None
+
+    def is_responsible_for(self, file: CandidateFile) -> bool:
+        """Return whether a file belongs to no index, or is on a page of --find-links."""
         return not file.index or file.url in self._linked_urls
 
     def stored_among(self, files: Iterable[File]) -> Iterator[File]:
         """Yield those files of a page that an offline node would serve."""
         for file in files:
-            if not self._why_not(file.sha256 or self._last_hash(file.url), file.filename):
+            if not self._why_not_served(file.sha256 or self._last_hash(file.url), file.filename):
                 yield file
 
     def direct(self, url: str) -> DirectReference | UnavailableFact:
         """Return the package at a URL, if its archive is stored."""
         file = archive_at(url)
-        if why := self.why_not(file):
-            return UnavailableFact("offline", why)
+        if reason := self.why_not_served(file):
+            return UnavailableFact("offline", reason)
         file = replace(file, sha256=self.key_of(file))
         dependencies = self.dependencies(file)
-        return (
-            dependencies
-            if isinstance(dependencies, UnavailableFact)
-            else DirectReference(url, file, dependencies)
-        )
+        if isinstance(dependencies, UnavailableFact):
+            return dependencies
+        return DirectReference(url, file, dependencies)
 
     def record(self, file: CandidateFile) -> FileRecord | None:
         """Return a stored file under the name that it has in a snapshot."""
@@ -428,23 +451,29 @@ class StoredUrls(StoredIndex):
         return file.sha256 or self._last_hash(file.url)
 
     def _last_hash(self, url: str) -> str:
+        """Return the hash of what a URL last had; "" if that is unknown, as in `key_of`."""
         last = last_content(self._catalog, url, verify_tls=self.needs_certificate(url))
-        return last.sha256 if last else self._hash_on_public_page(url) or self._in_snapshot(url)
+        if last:
+            return last.sha256
+        return self._hash_on_public_page(url) or self._hash_in_snapshots(url) or ""
 
-    def _in_snapshot(self, url: str) -> str:
-        """Return the hash of the file that snapshots have for a URL, or ""."""
+    def _hash_in_snapshots(self, url: str) -> str | None:
+        """Return the hash of the file that snapshots have for a URL, if any."""
         filename = release_name(url)
-        files = (file for name in possible_projects(filename) for file in self.in_snapshots(name))
-        return next((file.sha256 or "" for file in files if file.filename == filename), "")
+        for name in possible_projects(filename):
+            for file in self.in_snapshots(name):
+                if file.filename == filename:
+                    return file.sha256
+        return None
 
-    def _hash_on_public_page(self, url: str) -> str:
-        """Return the hash of a file of the public index. The node takes it from its page."""
+    def _hash_on_public_page(self, url: str) -> str | None:
+        """Return the hash that the public index lists for a URL, as the node would look it up."""
         filename = archive_at(url).filename
-        name, own = project_from_filename(filename) or "", self._catalog.for_index(OWN_INDEX)
-        for file in own.files_named(name, filename, listed=False):
+        name = project_from_filename(filename) or ""
+        for file in self._catalog.for_index(OWN_INDEX).files_named(name, filename, listed=False):
             if file.url == url and urlsplit(url).netloc == public_index().files:
-                return file.sha256 or ""
-        return ""
+                return file.sha256
+        return None
 
 
 def project_for_hash(sha256: str) -> str:
@@ -452,11 +481,11 @@ def project_for_hash(sha256: str) -> str:
     return f"sha256-{sha256[:32]}"
 
 
-def _key(url: str) -> str:
+def _key_in_url(url: str) -> str:
     """Return the key of a file in its URL on a node."""
     return url.rsplit("/", 2)[-2]
 
 
 def not_stored(name: str) -> UnavailableFact:
-    """Return what the solver gets in the place of a page."""
+    """Return the fact that the solver gets for a project that is not stored."""
     return UnavailableFact("offline", f"{name} is not stored")

@@ -1,4 +1,8 @@
-"""All indexes of a home. One URL may have pages in several places; this finds the right one."""
+"""All stored indexes of a home, and which of them answers for a URL or a file.
+
+The pages of one URL may be stored under several keys of the catalog: the URL itself, the URL
+without verified TLS, and the node's own index.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +23,7 @@ from dpip.client.node.options import index_url_and_offline
 from dpip.client.node.own_urls import own_urls
 from dpip.features.guard.policy.catalogs import GuardsByIndex
 from dpip.features.guard.policy.policy import Guard, GuardPolicy
-from dpip.features.prefetch.stored.index import OWN, StoredIndex, StoredUrls
+from dpip.features.prefetch.stored.index import NODE_INDEX, StoredIndex, StoredUrls
 from dpip.home import Home
 from dpip.simple.names import project_from_filename
 from dpip.store.archives.content_store import opened
@@ -42,13 +46,13 @@ if TYPE_CHECKING:
     from dpip.simple.routing import Routes
     from dpip.store.catalog.catalog import Catalog
 
-_STORED_FILES = urljoin(OWN, "/files/")
+_STORED_FILES = urljoin(NODE_INDEX, "/files/")
 _SAMPLED_PAGES = 300
 """How many stored pages are asked for the index that they have come from."""
 
 
 class StoredPackages:
-    """Opens what a home has of indexes, and finds the page that the relay has for a URL.
+    """Opens the stored indexes of a home, and chooses among them as the relay does.
 
     `relayed` is the result of `relayed_indexes`. `upstream` are the URLs whose pages may be in the
     node's own index. What the rules of `guards` withhold does not count.
@@ -76,7 +80,7 @@ class StoredPackages:
         self.relayed = relayed
         self.upstream = upstream
         self.own = StoredIndex(
-            OWN,
+            NODE_INDEX,
             catalog,
             archives,
             guards.main,
@@ -88,12 +92,12 @@ class StoredPackages:
         self.urls = StoredUrls(
             catalog, archives, guards.of(OWNER_URLS), self._snapshots, connection
         )
-        self._open = {OWN: self.own}
+        self._indexes_by_key = {NODE_INDEX: self.own}
 
-    def _get(self, key: str) -> StoredIndex:
-        """Return the pages under one key of the catalog, or those of OWN."""
-        if key not in self._open:
-            self._open[key] = StoredIndex(
+    def _index_with_key(self, key: str) -> StoredIndex:
+        """Return the pages under one key of the catalog, or those of NODE_INDEX."""
+        if key not in self._indexes_by_key:
+            self._indexes_by_key[key] = StoredIndex(
                 key,
                 self._catalog.for_index(key),
                 self._archives,
@@ -102,65 +106,69 @@ class StoredPackages:
                 snapshots=self._snapshots,
                 connection=self.own.connection,
             )
-        return self._open[key]
+        return self._indexes_by_key[key]
 
-    def _places(self, url: str) -> list[StoredIndex]:
-        """Return where the relay may have stored the pages of a URL."""
-        if url == OWN:
+    def _indexes_for_url(self, url: str) -> list[StoredIndex]:
+        """Return the stored indexes in which the relay may have put the pages of a URL."""
+        if url == NODE_INDEX:
             return [self.own]
-        places = [self._get(url)]
+        indexes = [self._index_with_key(url)]
         if not self.urls.needs_certificate(url):
-            places.append(self._get(url + UNVERIFIED))
+            indexes.append(self._index_with_key(url + UNVERIFIED))
         # Pages of upstream are there if they came with the node's own credentials.
-        return [*places, self.own] if url in self.upstream else places
+        return [*indexes, self.own] if url in self.upstream else indexes
 
     def answering(self, url: str, name: str) -> StoredIndex:
-        """Return the place with the answer of an index about a project, after a redirect."""
-        index = self._newest(url, name)
+        """Return the stored index with a URL's answer about a project, following a redirect."""
+        index = self._with_best_answer(url, name)
         record = index.page_record(name)
         if record is None or not record.location:
             return index
         # Some servers send tools on to the public index for the names that they lack.
         page = urljoin(f"{url}{name}/", record.location)
         target = index_root(page.removesuffix("/").rpartition("/")[0])
-        return self._newest(target, name) if target else index
+        return self._with_best_answer(target, name) if target else index
 
-    def _newest(self, url: str, name: str) -> StoredIndex:
-        """As the relay does in an outage, prefer a page to a refusal, and then the newest."""
-        places = self._places(url)
-        if self.own in places and self.own.has_other_source(name):
+    def _with_best_answer(self, url: str, name: str) -> StoredIndex:
+        """Return the stored index that the relay would use for a project in an outage.
+
+        It prefers a page to a "not found", and then the newest answer.
+        """
+        indexes = self._indexes_for_url(url)
+        if self.own in indexes and self.own.has_other_source(name):
             return self.own
-        records = [(record, each) for each in places if (record := each.page_record(name))]
-        # The node's own index may still have the page of an earlier upstream.
-        records = [pair for pair in records if url == OWN or pair[0].is_from(url)]
-        if not records:
-            return places[0]
-        return max(records, key=lambda pair: (not pair[0].absent, pair[0].confirmed_at))[1]
+        ranks: dict[StoredIndex, tuple[bool, float]] = {}
+        for index in indexes:
+            record = index.page_record(name)
+            # The node's own index may still have the page of an earlier upstream.
+            if record and (url == NODE_INDEX or record.is_from(url)):
+                ranks[index] = not record.absent, record.confirmed_at
+        return max(ranks, key=ranks.__getitem__, default=indexes[0])
 
     def index_at(self, url: str) -> str:
-        """Return the index that answers for a URL: that URL without its credentials, or OWN."""
+        """Return the index that answers for a URL: itself without credentials, or the node's."""
         root = index_root(url)
-        return root if root and root in self.relayed else OWN
+        return root if root and root in self.relayed else NODE_INDEX
 
     def unanswered(self, index: str, names: Iterable[str]) -> list[str]:
-        """Return the projects of which neither an index's page is stored, nor that it has none."""
-        found = []
+        """Return the projects for which no answer of an index is stored, not even "not found"."""
+        unanswered = []
         for name in names:
-            place = self.answering(index, name)
-            if place.page_record(name) is None and not place.in_snapshots(name):
-                found.append(name)
-        return found
+            stored_index = self.answering(index, name)
+            if stored_index.page_record(name) is None and not stored_index.in_snapshots(name):
+                unanswered.append(name)
+        return unanswered
 
     def for_file(self, file: CandidateFile) -> StoredIndex:
-        """Return the place whose page lists a file."""
-        if self.urls.is_place_of(file):
+        """Return the stored index whose page lists a file."""
+        if self.urls.is_responsible_for(file):
             return self.urls
         if file.url.startswith(_STORED_FILES):
-            return self._get(file.index)
-        name, own = project_from_filename(file.filename) or "", self.own
-        if own.has_other_source(name) and own.record(file):
+            return self._index_with_key(file.index)
+        name = project_from_filename(file.filename) or ""
+        if self.own.has_other_source(name) and self.own.record(file):
             # The node has answered in the place of the index that was asked.
-            return own
+            return self.own
         return self.answering(self.index_at(file.index), name)
 
     def missing(self, files: Iterable[CandidateFile]) -> list[CandidateFile]:
@@ -213,12 +221,11 @@ def offline_packages(
             # Pages of PyPI from before that setting do not count: the node's own index answers.
             known = {url for url in known if not is_public_index(url)}
         upstream = _urls_of_upstream(settings, catalog)
-        asked = (x for task in tasks if task.needs.requirements for x in task.needs.indexes.asked)
-        named = {index_root(each.url) for each in asked if not each.is_default}
+        configured = _configured_indexes(tasks)
 
         def is_own(url: str) -> bool:
             # A lock file may be from a time when the node had another port.
-            was_node = is_loopback(origin_of(url).host) and url not in named
+            was_node = is_loopback(origin_of(url).host) and url not in configured
             return url not in known and (url in upstream or was_node)
 
         yield StoredPackages(
@@ -232,6 +239,17 @@ def offline_packages(
             snapshots=snapshots,
             connection=connection,
         )
+
+
+def _configured_indexes(tasks: Sequence[InstallTask]) -> set[str | None]:
+    """Return the indexes, besides the default one, that tasks without a lock file ask."""
+    return {
+        index_root(index.url)
+        for task in tasks
+        if task.needs.requirements
+        for index in task.needs.indexes.asked
+        if not index.is_default
+    }
 
 
 def team_snapshots(settings: Settings) -> list[str]:
@@ -268,14 +286,15 @@ def relayed_indexes(
 ) -> list[str]:
     """Return the indexes of projects, except those for which the node's own index answers.
 
-    It must not answer for any other, because a stranger may have that one's names on upstream. So
-    this raises UsageError for an index that cannot be relayed.
+    `is_own` tells for which URLs the node's index answers. It must not answer for any other,
+    because a stranger may have registered their names on upstream. So this raises UsageError for an
+    index that cannot be relayed.
     """
-    roots = (index_root(url) for task in tasks for url in task.index_urls() - {OWN})
+    roots = (index_root(url) for task in tasks for url in task.index_urls() - {NODE_INDEX})
     find_own = own_urls(settings).find
     others = (url for url in roots if url and (url in upstream or not find_own(url)))
     relayed = sorted({url for url in others if not is_own(url)})
-    if not (settings.cache_extra_indexes or index_url_and_offline(settings)[1]):
+    if not (settings.cache_extra_indexes or _is_offline(settings)):
         if direct := [url for url in relayed if not (url in upstream or is_public_index(url))]:
             raise UsageError(
                 f"the packages of {direct[0]} cannot be kept, because `cache_extra_indexes` is off",
@@ -288,3 +307,8 @@ def relayed_indexes(
             hint="name fewer projects at a time",
         )
     return relayed
+
+
+def _is_offline(settings: Settings) -> bool:
+    _, is_offline = index_url_and_offline(settings)
+    return is_offline

@@ -15,7 +15,7 @@ def part_of_project(catalog: Catalog, name: str, choose: ChooseFiles) -> Project
     """Return `Catalog.project` with the chosen files and few others."""
     if part := part_of_project_in(catalog.page_value(name), name, choose):
         return catalog.with_known_facts(part)
-    # The page is missing, only in memory, or damaged, which this notes.
+    # The page is missing, only in memory, or damaged. `Catalog.project` handles all three.
     return catalog.project(name)
 
 

@@ -87,39 +87,43 @@ class StoredRepositories(ExitStack):
             raise NoSuchRevision(f"dpip does not accept {source.ref!r} as a branch or a tag")
         if self._node is None:
             find = self._stored_commit if source.commit else self._stored_ref
+        elif source.commit:
+            find = partial(self._fetch_commit, self._node)
         else:
-            find = partial(self._fetch_commit if source.commit else self._fetch_ref, self._node)
-        # With the URL: a repository may refuse SSH, or one password, and still answer otherwise.
-        return _once(self._revisions, f"{source.project} {source.url}", partial(find, source))
+            find = partial(self._fetch_ref, self._node)
+        # The key has the URL: a host may refuse SSH, or one password, but accept another URL.
+        return _cached(self._revisions, f"{source.project} {source.url}", partial(find, source))
 
     def tree(self, revision: StoredRevision) -> Path:
         """Return a folder with the files of a commit."""
 
         def write() -> Path:
-            check_out(revision.repository, revision.commit, tree := self._new_folder() / "tree")
+            tree = self._new_folder() / "tree"
+            check_out(revision.repository, revision.commit, tree)
             return tree
 
-        return _once(self._trees, revision.commit, write)
+        return _cached(self._trees, revision.commit, write)
 
     def indirect_record(self, source: GitSource) -> CandidateFile:
         """Return the record by which a command finds a dependency that its files do not show."""
 
         def record() -> CandidateFile:
             if self._node is None:
-                for file in self._in_home(source.indirect_project):
-                    return _candidate(file)
+                for file in self._files_in_home(source.indirect_project):
+                    return _as_planned_file(file)
                 raise RepositoryUnusable("it is not stored as a dependency of this project")
             with self._node.temporary_folder() as folder:
-                write_indirect(path := folder / "record.zip", source)
-                # It names the repository, so it is as private as that.
+                path = folder / "record.zip"
+                write_indirect(path, source)
+                # The record names the repository, so it is private if the repository is.
                 is_public = not any(map(self._is_private, self.revision(source).files))
-                return _candidate(
+                return _as_planned_file(
                     self._node.store(source.indirect_project, path, is_public=is_public)
                 )
 
-        return _once(self._indirect, f"{source.indirect_project} {source.url}", record)
+        return _cached(self._indirect, f"{source.indirect_project} {source.url}", record)
 
-    # With a node
+    # Fetching, through the node
 
     def _fetch_commit(self, node: NodeRepositories, source: GitSource) -> StoredRevision:
         """Return a commit from the node, which is given its archive if it lacks it."""
@@ -129,9 +133,10 @@ class StoredRepositories(ExitStack):
             except RepositoryUnusable:
                 if self._settings.offline:
                     raise
+                archive = folder / "archive.zip"
                 is_public = make_archive(
                     source,
-                    archive := folder / "archive.zip",
+                    archive,
                     may_be_public=self._may_be_public(source),
                     max_bytes=self._settings.max_file_size,
                 )
@@ -142,7 +147,9 @@ class StoredRepositories(ExitStack):
                 # It may be only on the team's server, even if it has been unpacked before.
                 with (folder / "archive.zip").open("wb") as file:
                     node.download(stored.archive, file)
-        return StoredRevision(source.commit, (_candidate(stored.archive),), node.unpacked([stored]))
+        return StoredRevision(
+            source.commit, (_as_planned_file(stored.archive),), node.unpacked([stored])
+        )
 
     def _fetch_ref(self, node: NodeRepositories, source: GitSource) -> StoredRevision:
         """Record the commit that a branch or a tag has now; without its host, take the last one."""
@@ -163,15 +170,17 @@ class StoredRepositories(ExitStack):
                 raise
             pinned = self.revision(source._replace(revision=commit))
             commits = int(git(pinned.repository, "rev-list", "--count", commit, "--"))
-            write_ref(path := folder / "record.zip", source, RecordedRef(name, commit))
+            path = folder / "record.zip"
+            write_ref(path, source, RecordedRef(name, commit))
             record = node.store(source.project, path, is_public=is_public, commits=commits)
-        return pinned._replace(files=(*pinned.files, _candidate(record)))
+        return pinned._replace(files=(*pinned.files, _as_planned_file(record)))
 
     def _as_recorded(
         self, source: GitSource, record: StoredFile, ref: RecordedRef
     ) -> StoredRevision:
+        """Return the commit that a branch or a tag had when its `record` was made."""
         pinned = self.revision(source._replace(revision=ref.commit))
-        return pinned._replace(files=(*pinned.files, _candidate(record)), is_earlier=True)
+        return pinned._replace(files=(*pinned.files, _as_planned_file(record)), is_earlier=True)
 
     def _may_be_public(self, source: GitSource) -> bool:
         return PublicHosts((*PUBLIC_FORGES, *self._settings.public_hosts)).lists(source.url)
@@ -180,34 +189,39 @@ class StoredRepositories(ExitStack):
         with opened(self._settings.home) as archives, Databases(self._settings.home) as databases:
             return PrivateFiles.of(databases, archives).is_private(file.sha256 or "")
 
-    # Without one
+    # Reading the home, without a node
 
     def _stored_commit(self, source: GitSource) -> StoredRevision:
         """Return a commit from the first valid archive in the home."""
         problem: DpipError = RepositoryUnusable(f"its commit {source.commit} is not stored")
-        for file in self._in_home(source.project):
+        for file in self._files_in_home(source.project):
             try:
-                create_repository(repository := self._new_folder() / "repository.git")
+                repository = self._new_folder() / "repository.git"
+                create_repository(repository)
                 with self._opened(file) as archive:
                     add_archive(repository, archive, source.commit)
-                return StoredRevision(source.commit, (_candidate(file),), repository)
+                return StoredRevision(source.commit, (_as_planned_file(file),), repository)
             except DpipError as error:
                 problem = error
         raise problem
 
     def _stored_ref(self, source: GitSource) -> StoredRevision:
-        for file in self._in_home(source.project):
+        """Return the commit that the best record in the home has for a branch or a tag."""
+        for file in self._files_in_home(source.project):
             with self._opened(file) as record:
                 return self._as_recorded(source, file, read_ref(record, source))
         raise RepositoryUnusable(f"no commit is stored for {source.ref}")
 
-    def _in_home(self, project: str) -> list[StoredFile]:
+    def _files_in_home(self, project: str) -> list[StoredFile]:
+        """Return the stored archives or records of a repository, the best first."""
         listed = self._snapshots.files_of(project) if self._snapshots else ()
         with Databases(self._settings.home) as databases:
             catalog = databases.catalog
             files = repository_files(catalog, project)
             files += [
-                (x.filename, x.sha256) for x in listed if x.sha256 and catalog.archive(x.sha256)
+                (file.filename, file.sha256)
+                for file in listed
+                if file.sha256 and catalog.archive(file.sha256)
             ]
             return [*map(StoredFile._make, best_first(catalog, project, files)[:MAX_ARCHIVES])]
 
@@ -224,7 +238,7 @@ class StoredRepositories(ExitStack):
         return Path(self.enter_context(temporary)).resolve()
 
 
-def _once(results: dict[str, _Result | str], key: str, make: Callable[[], _Result]) -> _Result:
+def _cached(results: dict[str, _Result | str], key: str, make: Callable[[], _Result]) -> _Result:
     """Return a cached result. An error is cached too, as its message: plans are made repeatedly."""
     if key not in results:
         try:
@@ -236,8 +250,8 @@ def _once(results: dict[str, _Result | str], key: str, make: Callable[[], _Resul
     return result
 
 
-def _candidate(file: StoredFile) -> CandidateFile:
-    """Return a stored file as one of a plan. It is found by its hash, not by this URL."""
+def _as_planned_file(file: StoredFile) -> CandidateFile:
+    """Return a stored file for a plan. It is found by its hash, so its URL is a dummy."""
     return CandidateFile(
         file.filename, f"http://node.invalid/{file.filename}", "sdist", file.sha256
     )

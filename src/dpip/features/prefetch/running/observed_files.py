@@ -19,7 +19,7 @@ from dpip.features.prefetch.fetching.fetch import print_commits
 from dpip.features.prefetch.planning.plan import RecordedCommit
 from dpip.features.prefetch.planning.repositories import project_in
 from dpip.features.prefetch.recordings import RecordedFile, TriedPackage
-from dpip.features.prefetch.stored.index import OWN, StoredUrls
+from dpip.features.prefetch.stored.index import NODE_INDEX, StoredUrls
 from dpip.features.prefetch.stored.repositories import StoredRepositories
 from dpip.ipc.relay_protocol import plan_headers
 from dpip.projects.reader import dependencies_of
@@ -49,18 +49,27 @@ class SeenPackage(NamedTuple):
     """The metadata of a wheel that a run has left behind, and its direct URL if it has one."""
 
     metadata: Dependencies
-    url: str = ""
+    url: str | None = None
     is_from_git: bool = False
 
     def as_tried(self) -> TriedPackage:
-        """Return what is kept of it. Its URL is not, nor the secrets in those that it requires."""
+        """Return the package for a recording: without its URL, and without secrets in others."""
+        requires = (
+            replace(requirement, url=bare_url(requirement.url))
+            for requirement in self.metadata.requires
+        )
         return TriedPackage(
             self.metadata.name,
             self.metadata.version,
-            tuple(str(replace(each, url=bare_url(each.url))) for each in self.metadata.requires),
-            is_local=self.url.startswith("file:"),
+            tuple(map(str, requires)),
+            is_local=self.local_url is not None,
             is_from_git=self.is_from_git,
         )
+
+    @property
+    def local_url(self) -> str | None:
+        """The `file:` URL from which the package was installed, if it is a local one."""
+        return self.url if self.url and self.url.startswith("file:") else None
 
 
 class ObservedFiles(NamedTuple):
@@ -81,7 +90,7 @@ def wheels_in(caches: Path) -> Iterator[SeenPackage]:
 def installed_in(environment: Path) -> Iterator[SeenPackage]:
     """Yield the packages in a virtual environment. Raises DpipError and ValueError."""
     patterns = ("lib/*/site-packages/*.dist-info", "Lib/site-packages/*.dist-info")
-    for folder in sorted(each for pattern in patterns for each in environment.glob(pattern)):
+    for folder in sorted(path for pattern in patterns for path in environment.glob(pattern)):
         metadata = dependencies_in((folder / "METADATA").read_bytes(), folder.name)
         # PEP 610
         match json.loads(PathDistribution(folder).read_text("direct_url.json") or "{}"):
@@ -103,50 +112,58 @@ def observed_files(
 ) -> ObservedFiles:
     """Return the archives that the node has sent for `urls`, and store the `repositories`."""
     home = node.settings.home
-    # The node answers this when the pages that it has relayed are in the catalog.
+    # This query is only a way to wait: the node answers once its relayed pages are in the catalog.
     node.link.ask(lambda running: queries.proxy_plan(home, running.url, plan_headers(())))
     files, problems = [], []
     with Databases(home) as databases, opened(home) as archives:
         routes = databases.routes()
         by_url = StoredUrls(databases.catalog, archives, None, None)
         for url in sorted(urls):
-            found = _stored_for(url, databases.catalog, by_url)
-            files += [_with_build(file, url, built) for file in found]
-            if not found:
+            of_url = _stored_for(url, databases.catalog, by_url)
+            files += [_with_build(file, url, built) for file in of_url]
+            if not of_url:
                 filename = archive_at(url).filename
                 problems.append(f"{filename}: the node has not stored it; see `dpip doctor`")
-    of_git = _store_repositories(node, repositories, quiet=quiet)
-    files += of_git.files
+    of_repositories = _store_repositories(node, repositories, quiet=quiet)
+    files += of_repositories.files
     unique = dict.fromkeys(replace(file, route=routes.source_of(file.name)) for file in files)
-    return ObservedFiles(tuple(unique), (*problems, *of_git.problems))
+    return ObservedFiles(tuple(unique), (*problems, *of_repositories.problems))
 
 
 def _stored_for(url: str, catalog: Catalog, by_url: StoredUrls) -> list[RecordedFile]:
-    """Return the file at a URL. Two indexes may have different files of one name."""
+    """Return the stored files that a URL may have led to. Indexes may share a file name."""
     filename = archive_at(url).filename
     known = catalog.files_of_all_indexes(project_from_filename(filename) or "")
-    stored = [x for x in known if x.filename == filename and catalog.is_stored(x.sha256 or "")]
-    listed = [x for x in stored if x.index_url not in BY_URL]
-    for each in listed:
+    stored = [
+        record
+        for record in known
+        if record.filename == filename and catalog.is_stored(record.sha256 or "")
+    ]
+    listed = [record for record in stored if record.index_url not in BY_URL]
+    for record in listed:
         # The link is that of the index, or one that the node has made.
-        if location_of(each.url) == location_of(url) or f"/{each.key}/" in url:
-            return [_listed_file(each, catalog)]
+        if location_of(record.url) == location_of(url) or f"/{record.key}/" in url:
+            return [_listed_file(record, catalog)]
     if direct := by_url.record(archive_at(url)):
-        read = by_url.direct(url)
-        if isinstance(read, DirectReference):
-            return [RecordedFile(direct.filename, direct.key, read.name, read.dependencies.version)]
+        package = by_url.direct(url)
+        if isinstance(package, DirectReference):
+            version = package.dependencies.version
+            return [RecordedFile(direct.filename, direct.key, package.name, version)]
         return [RecordedFile.named(direct.filename, direct.key)]
     if listed:
         # No page has this URL, so the node has answered from a mirror in the place of the host.
-        return [_listed_file(each, catalog) for each in listed]
-    return [RecordedFile.named(filename, each.sha256 or "") for each in stored]
+        return [_listed_file(record, catalog) for record in listed]
+    return [RecordedFile.named(filename, record.sha256 or "") for record in stored]
 
 
 def _listed_file(record: FileRecord, catalog: Catalog) -> RecordedFile:
-    index = record.index_url.removesuffix(UNVERIFIED) or OWN
+    """Return a file of an index for a recording. A deleted file counts as yanked."""
+    index = record.index_url.removesuffix(UNVERIFIED) or NODE_INDEX
     file = RecordedFile.named(record.filename, record.sha256 or "", index)
     page = catalog.for_index(record.index_url).project(record.project)
-    if page and any(x.filename == file.filename and x.yanked is None for x in page.files):
+    if page and any(
+        entry.filename == file.filename and entry.yanked is None for entry in page.files
+    ):
         return file
     return replace(file, was_yanked=True)
 
@@ -155,11 +172,11 @@ def _with_build(file: RecordedFile, url: str, built: Iterable[SeenPackage]) -> R
     """Add to a source archive what its wheel requires, if the run has built one."""
     if file.kind == "wheel":
         return file
-    for each in built:
-        name, version = each.metadata.name, each.metadata.version
-        is_from_there = bool(each.url) and location_of(each.url) == location_of(url)
-        if is_from_there or (name, version) == (file.name, file.version):
-            requires = each.as_tried().requires
+    for package in built:
+        name, version = package.metadata.name, package.metadata.version
+        is_from_url = package.url and location_of(package.url) == location_of(url)
+        if is_from_url or (name, version) == (file.name, file.version):
+            requires = package.as_tried().requires
             return replace(file, name=name, version=version, built_requires=requires)
     return file
 
@@ -188,8 +205,8 @@ def _store_repositories(
             with suppress(DpipError, OSError):
                 project = project_in(repositories.tree(revision))
                 name, version = project.name or dependencies_of(project)[0], project.version
-            for each in stored:
-                file = RecordedFile.named(each.filename, each.sha256 or "")
+            for stored_file in stored:
+                file = RecordedFile.named(stored_file.filename, stored_file.sha256 or "")
                 files.append(replace(file, name=name or file.name, version=version))
             if not source.commit:
                 commits.append(RecordedCommit(source, revision.commit, revision.is_earlier))

@@ -1,8 +1,9 @@
-"""Spares the files of plans from the size limit of the store (`store/state/prefetched.py`)."""
+"""Protects the files of plans from the size limit of the store (`store/state/prefetched.py`)."""
 
 from __future__ import annotations
 
 import hashlib
+import os
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -20,26 +21,32 @@ if TYPE_CHECKING:
     from dpip.features.prefetch.reading.needs import InstallTask
 
 
-def keep(
+def protect_files(
     home: Path, tasks: Sequence[InstallTask], plans: Sequence[Plan], *, is_final: bool
 ) -> None:
-    """Spare the files of plans. A final one without problems frees those of the last prefetch."""
+    """Protect the files of each task's plan from the size limit.
+
+    If a plan `is_final` and has no problems, the files of the task's last prefetch are released.
+    """
     # Tasks for two versions of one system, or two releases of one Python, share a row.
-    rows: dict[tuple[str, Path], Plan] = {}
-    local: dict[tuple[str, Path], list[str]] = {}
+    plan_by_row: dict[tuple[str, Path], Plan] = {}
+    local_names_by_row: dict[tuple[str, Path], list[str]] = {}
     for task, plan in zip(tasks, plans, strict=True):
-        # The files are kept while this path exists.
-        row = _key(task), Path.cwd() if task.project.requirement else task.project.path
-        rows[row] = rows.get(row, Plan()) + plan
-        # No index may have these. Their names keep that answer, which uv needs offline too.
-        local.setdefault(row, []).extend(each.name for each in task.needs.local_archives)
+        # The files are protected while this path exists.
+        path = Path.cwd() if task.project.requirement else task.project.path
+        row = _row_key(task), path
+        plan_by_row[row] = plan_by_row.get(row, Plan()) + plan
+        # An index may answer "not found" for a local archive. Offline, uv needs that answer too.
+        local_names = [archive.name for archive in task.needs.local_archives]
+        local_names_by_row.setdefault(row, []).extend(local_names)
+
     with Databases(home) as databases:
-        for (key, path), plan in rows.items():
-            names = [*local[key, path], *(file.filename for file in plan.files)]
+        for (key, path), plan in plan_by_row.items():
+            names = [*local_names_by_row[key, path], *(file.filename for file in plan.files)]
             names += [file.filename + METADATA_SUFFIX for file in plan.for_metadata]
-            replaces = is_final and not any(each.is_problem for each in plan.concerns)
-            keep_prefetched(databases.state, key, path, names, replace=replaces)
-        # A round of the limit that has begun does not know these files, but spares what was used.
+            replaces_earlier = is_final and not plan.has_problems
+            keep_prefetched(databases.state, key, path, names, replace=replaces_earlier)
+        # A cleanup that is already running has not read these rows, but spares recently used files.
         needed = {file.filename for plan in plans for file in plan.files}
         with opened(home) as archives:
             archives.touch(stored_hashes(databases.catalog, needed))
@@ -47,15 +54,19 @@ def keep(
                 KeptPages(databases.state, databases.catalog).save(archives.pinned_names(), needed)
 
 
-def _key(task: InstallTask) -> str:
+def _row_key(task: InstallTask) -> str:
     """Return the key of a task's row. It must stay the same, or earlier rows are never replaced."""
     # The marker variables of the kernel change with each update.
     platform = [task.target.variables[name] for name in ("sys_platform", "platform_machine")]
     if not task.machines.is_this_platform:
         # A later prefetch for this machine alone must not free the wheels of the others.
         platform.append(system_of(task.target).system)
-    text = repr((task.project.path.resolve(), task.python, platform)) + task.project.requirement
+    # The first keys hashed the `repr` of a tuple. It is spelled out, so no class can change it.
+    path_type = "WindowsPath" if os.name == "nt" else "PosixPath"
+    path = task.project.path.resolve().as_posix()
+    text = f"({path_type}({path!r}), {task.python!r}, {platform!r})"
+    text += task.project.requirement or ""
     if task.needs.installer is Installer.UV_PIP_TOO:
-        text += " uv pip"  # The file has another task, whose files must stay too.
+        text += " uv pip"  # The same file also has a task for pip, whose files must stay too.
     text += "".join(f" {words}" for words in task.chosen_parts)
     return f"trial-{hashlib.sha256(text.encode()).hexdigest()}"

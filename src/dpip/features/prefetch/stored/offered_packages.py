@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec.structs import replace
 
 from dpip.base.http.urls import index_root
-from dpip.features.prefetch.stored.index import OWN, not_stored
+from dpip.features.prefetch.stored.index import NODE_INDEX, not_stored
 from dpip.projects.without_builds import not_fetched
 from dpip.resolver.inputs import IndexRule
 from dpip.resolver.search.facts import (
@@ -43,10 +43,10 @@ class IndexOrder(NamedTuple):
     """Whether no index is asked after all, as with --no-index."""
     rule: IndexRule = IndexRule()
     is_certain: bool = False
-    """False for a file of pip, for which `uv pip` has an order of its own."""
+    """Whether the tool keeps to this order. For a file of pip, `uv pip` has another one."""
 
     def searching_all(self, names: Iterable[str]) -> IndexOrder:
-        """Return the same order, in which the supplemental indexes are asked for more names."""
+        """Return this order, but with the supplemental indexes also asked for `names`."""
         return self._replace(rule=replace(self.rule, search_all=self.rule.search_all.union(names)))
 
 
@@ -60,32 +60,33 @@ class OfferedPackages:
     stored: StoredPackages
     order: IndexOrder
     on_reading: Callable[[Iterable[Dependencies]], None] = lambda _: None
-    """Gets the metadata that the solver reads."""
+    """Is called with the metadata that the solver reads."""
 
     def asked_for(self, name: str) -> dict[str, StoredIndex]:
-        """Return the indexes that a tool asks for a project, with the places of their answers."""
+        """Return the indexes that a tool asks for a project: what is stored of each, by URL."""
         if self.order.has_other_sources and self.stored.own.has_other_source(name):
-            return {OWN: self.stored.own}
+            return {NODE_INDEX: self.stored.own}
         rule = self.order.rule
-        places: dict[str, StoredIndex] = {}
-        for index in rule.indexes_for(name, self.order.urls):
-            if rule.also_asks(index, name) or not any(x.has_page(name) for x in places.values()):
-                places[index] = self.stored.answering(index, name)
-        return places
+        asked: dict[str, StoredIndex] = {}
+        for url in rule.indexes_for(name, self.order.urls):
+            if rule.also_asks(url, name) or not any(
+                earlier.has_page(name) for earlier in asked.values()
+            ):
+                asked[url] = self.stored.answering(url, name)
+        return asked
 
     def listed(self, name: str, version: str | None) -> ProjectPage | UnavailableFact:
-        """Return a project with the files on its stored pages that may be of a version, or all."""
-        return self._merged(name, lambda place: place.listed(name, version))
+        """Return a project with the listed files of one version, or of all versions for None."""
+        return self._merged(name, lambda index: index.listed(name, version))
 
     def _merged(
         self, name: str, read: Callable[[StoredIndex], ProjectPage | UnavailableFact]
     ) -> ProjectPage | UnavailableFact:
+        """Return the pages that `read` gives for the asked indexes, merged by the tool's rule."""
         facts = {
-            index: read(place)
-            for index, place in self.asked_for(name).items()
-            if place.has_page(name)
+            url: read(index) for url, index in self.asked_for(name).items() if index.has_page(name)
         }
-        if pages := {index: page for index, page in facts.items() if isinstance(page, ProjectPage)}:
+        if pages := {url: page for url, page in facts.items() if isinstance(page, ProjectPage)}:
             return self.order.rule.merge(pages)
         return next(iter(facts.values()), not_stored(name))
 
@@ -94,29 +95,30 @@ class OfferedPackages:
         name, source = split_page_key(key)
         if source:
             return self.stored.answering(self.stored.index_at(source), name).project(name)
-        urls = self.stored.urls
-        has_index = not self.order.has_only_links or urls.in_snapshots(name)
-        # Here it costs nothing to look at the supplemental indexes too. They are tried last.
-        order = self.order.searching_all([name] if self.order.rule.supplemental else [])
-        offered = OfferedPackages(self.stored, order)
-        listed: ProjectPage | UnavailableFact = not_stored(name)
-        if has_index:
-            listed = offered._merged(name, lambda place: place.project(name))
-        linked = (file for url in self.order.link_pages for file in urls.links_on(url) or ())
-        stored = urls.stored_among(file for file in linked if is_file_of(file.filename, name))
-        page = listed if isinstance(listed, ProjectPage) else None
-        return linked_project(name, stored, page) or listed
+        by_url = self.stored.urls
+        from_indexes: ProjectPage | UnavailableFact = not_stored(name)
+        if not self.order.has_only_links or by_url.in_snapshots(name):
+            # Here it costs nothing to look at the supplemental indexes too. They are tried last.
+            order = self.order.searching_all([name] if self.order.rule.supplemental else [])
+            offered = OfferedPackages(self.stored, order)
+            from_indexes = offered._merged(name, lambda index: index.project(name))
+        linked = (file for url in self.order.link_pages for file in by_url.links_on(url) or ())
+        stored = by_url.stored_among(file for file in linked if is_file_of(file.filename, name))
+        page = from_indexes if isinstance(from_indexes, ProjectPage) else None
+        return linked_project(name, stored, page) or from_indexes
 
     def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact:
         """Return the dependencies of a stored file, without building it."""
-        read = self.stored.for_file(file).dependencies(file)
-        self.on_reading([] if isinstance(read, UnavailableFact) else [read])
-        return read
+        dependencies = self.stored.for_file(file).dependencies(file)
+        if not isinstance(dependencies, UnavailableFact):
+            self.on_reading([dependencies])
+        return dependencies
 
     def direct(self, url: str) -> DirectReference | UnavailableFact:
         """Return the package at a URL, if it is an archive and stored."""
         if not index_root(url):
             return UnavailableFact("offline", not_fetched(url))
-        read = self.stored.urls.direct(url)
-        self.on_reading([] if isinstance(read, UnavailableFact) else [read.dependencies])
-        return read
+        reference = self.stored.urls.direct(url)
+        if not isinstance(reference, UnavailableFact):
+            self.on_reading([reference.dependencies])
+        return reference

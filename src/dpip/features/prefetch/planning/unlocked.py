@@ -14,7 +14,7 @@ from dpip.base.units import short_list
 from dpip.features.prefetch import platforms
 from dpip.features.prefetch.concerns import Concern, ConcernKind, uncertain, unsolved
 from dpip.features.prefetch.planning.plan import PackageSet, Plan, PlannedPackage
-from dpip.features.prefetch.planning.required import (
+from dpip.features.prefetch.planning.requirements import (
     all_requirements,
     is_prerelease,
 )
@@ -30,12 +30,12 @@ from dpip.resolver.search.facts import Requirement, is_pin
 from dpip.resolver.stored import NEWEST_PIP, OLDEST_PIP, PipRules
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterable, Iterator, Sequence
 
     from dpip.features.prefetch.planning.repositories import GitDependencies
     from dpip.features.prefetch.planning.solver import ToolSolver
     from dpip.features.prefetch.reading.needs import InstallTask, Requirements
-    from dpip.features.prefetch.stored.offered import IndexOrder
+    from dpip.features.prefetch.stored.offered_packages import IndexOrder
     from dpip.projects.build_needs import BuildNeeds
     from dpip.resolver import Pin, ResolveRequest
     from dpip.resolver.markers.environment import Target
@@ -50,7 +50,7 @@ class _Resolved:
 
     plan: Plan
     pins: Sequence[Pin]
-    """Those for the oldest system, which install on all of them."""
+    """The pins for the oldest version of the system, which install on all machines."""
     is_solved: bool
 
 
@@ -64,12 +64,15 @@ class RequirementsPlanner:
     order: IndexOrder
 
     def plan_project(self, wanted: Requirements) -> Plan:
-        """Plan all extras and groups together, or else each by itself; and the project without."""
+        """Plan a project with all extras and groups, and also without any.
+
+        If the extras and groups have no solution together, each is planned by itself.
+        """
         whole = self._resolve(wanted.whole)
-        parts = [("", whole)]
+        parts: list[tuple[str | None, _Resolved]] = [(None, whole)]
         if wanted.parts and not whole.is_solved:
             # Extras such as `cpu` and `gpu` may exclude each other, but each can be installed.
-            parts = [(name, self._resolve(x)) for name, x in wanted.parts]
+            parts = [(name, self._resolve(selection)) for name, selection in wanted.parts]
         plan = Plan.sum(self._as_set(part, name) for name, part in parts)
 
         if production := wanted.production:
@@ -81,25 +84,29 @@ class RequirementsPlanner:
             plan += self._as_set(self._resolve(production), is_production=True)
 
         pins = [pin for _, part in parts for pin in part.pins]
-        if example := next(_needed_elsewhere(wanted, pins, self.git.for_other_targets), ""):
+        needed_elsewhere = _needed_elsewhere(wanted, pins, self.git.for_other_targets)
+        if example := next(needed_elsewhere, None):
             reason = (
                 "there is no lock file. pip needs none, but uv, poetry or pdm would first make one"
                 f" for all platforms and Pythons, and lack what only those need, such as {example}"
             )
             remedy = advice_to_lock(self.task.project.path)
             plan = plan.with_concerns([Concern(ConcernKind.NO_LOCK, reason, remedy)])
-        of_uv_pip = _about_uv_pip(wanted, pins, self.task.needs.installer)
-        return plan.with_concerns([*_about_hashes(wanted, pins), *of_uv_pip])
+        about_uv_pip = _doubts_about_uv_pip(wanted, pins, self.task.needs.installer)
+        return plan.with_concerns([*_doubts_about_hashes(wanted, pins), *about_uv_pip])
 
     def plan_build(self, build: BuildNeeds) -> Plan:
-        """Plan the environment of a build. What its backend only may ask for need not exist."""
+        """Plan the environment of a build. An optional requirement may be on no index."""
         limits, target = self.task.needs.limits, self.task.target
         request = limits.build_request(build, target)
-        from_git = tuple(each for each in build.repositories if target.matches(each.marker))
+        from_git = tuple(
+            requirement for requirement in build.repositories if target.matches(requirement.marker)
+        )
         resolved = self._resolve(InstallRequest(request, from_git))
-        optional = () if resolved.is_solved else sorted(build.optional)
-        if absent := tuple(name for name in optional if self.solver.is_absent(name, self.order)):
-            required = tuple(x for x in request.requirements if x.requirement.name not in absent)
+        absent = () if resolved.is_solved else self._absent_from_indexes(build.optional)
+        if absent:
+            lines = request.requirements
+            required = tuple(line for line in lines if line.requirement.name not in absent)
             request = structs.replace(request, requirements=required)
             resolved = self._resolve(InstallRequest(request, from_git))
         plan = replace(resolved.plan, not_offered=absent)
@@ -107,14 +114,20 @@ class RequirementsPlanner:
             # The version of pip that will install is not known, so both kinds get their files.
             constraints = (*request.constraints, *limits.inherited_constraints)
             request = structs.replace(request, constraints=constraints)
-            of_older = self._resolve(InstallRequest(request, from_git))
-            if of_older.is_solved:
-                plan += of_older.plan
+            for_older_pip = self._resolve(InstallRequest(request, from_git))
+            if for_older_pip.is_solved:
+                plan += for_older_pip.plan
         return plan
 
-    def _as_set(self, resolved: _Resolved, name: str = "", *, is_production: bool = False) -> Plan:
+    def _absent_from_indexes(self, names: Iterable[str]) -> tuple[str, ...]:
+        return tuple(name for name in sorted(names) if self.solver.is_absent(name, self.order))
+
+    def _as_set(
+        self, resolved: _Resolved, alternative: str | None = None, *, is_production: bool = False
+    ) -> Plan:
+        """Return the plan of a resolved request, with its pins as one `PackageSet`."""
         packages = tuple(map(self._package_of, resolved.pins))
-        return replace(resolved.plan, sets=(PackageSet(packages, name, is_production),))
+        return replace(resolved.plan, sets=(PackageSet(packages, alternative, is_production),))
 
     def _resolve(self, selection: InstallRequest) -> _Resolved:
         """Resolve a request as current tools do, and add the files that older ones take.
@@ -127,7 +140,9 @@ class RequirementsPlanner:
             refused = [pin for pin in strict.pins if pin.record.repaired]
             if not refused:
                 return replace(strict, plan=strict.plan + lenient.plan)
-            exclusions = (UserRequirement(Requirement(x.name, f"!={x.version}")) for x in refused)
+            exclusions = (
+                UserRequirement(Requirement(pin.name, f"!={pin.version}")) for pin in refused
+            )
             constraints = (*selection.request.constraints, *exclusions)
             request = structs.replace(selection.request, constraints=constraints)
             selection = selection._replace(request=request)
@@ -162,17 +177,23 @@ class RequirementsPlanner:
         while True:
             followed = self.git.follow(selection)
             results = self._on_all_systems(followed.for_solver(), pip)
-            solutions = [each for each in results if isinstance(each, Solution)]
+            solutions = [result for result in results if isinstance(result, Solution)]
             pins = [pin for solution in solutions for pin in solution.pins]
-            new = [each for each in followed.by_url(pins) if each not in selection.repositories]
-            from_git = [each for each in new if each.url.startswith("git+")]
+            not_followed = [
+                requirement
+                for requirement in followed.by_url(pins)
+                if requirement not in selection.repositories
+            ]
+            from_git = [
+                requirement for requirement in not_followed if requirement.url.startswith("git+")
+            ]
             if not from_git:
                 break
             selection = selection._replace(repositories=(*selection.repositories, *from_git))
         wanted = followed.wanted(pins)
-        required = {each.name for each in (*wanted, *selection.repositories)}
-        concerns = [each for each in results if isinstance(each, Concern)]
-        concerns += (unsolved(not_fetched(each.url)) for each in new)
+        required = {requirement.name for requirement in (*wanted, *selection.repositories)}
+        concerns = [result for result in results if isinstance(result, Concern)]
+        concerns += (unsolved(not_fetched(requirement.url)) for requirement in not_followed)
         plan = followed.plan + Plan(
             packages=tuple(map(self._package_of, pins)),
             concerns=tuple(concerns),
@@ -189,13 +210,13 @@ class RequirementsPlanner:
         results: list[Solution | Concern] = []
         if self.task.machines.all_versions:
             results += self._on_newer_systems(request, pip)
-        own = self._solve(request, pip)
-        if isinstance(own, Solution):
-            return [*results, own]
+        on_target = self._solve(request, pip)
+        if isinstance(on_target, Solution):
+            return [*results, on_target]
         if results and not self.task.machines.names_version:
             # "linux" does not promise a certain glibc. The coverage says which one is needed.
             return results
-        return [*results, *self._line_by_line(request, own, pip)]
+        return [*results, *self._line_by_line(request, on_target, pip)]
 
     def _on_newer_systems(self, request: ResolveRequest, pip: PipRules) -> Iterator[Solution]:
         """Yield the solutions on newer versions of the system, which may have newer releases."""
@@ -209,12 +230,12 @@ class RequirementsPlanner:
             target = platforms.just_too_old((pin.file for pin in solution.pins), target)
 
     def _line_by_line(
-        self, request: ResolveRequest, why_not: Concern, pip: PipRules
+        self, request: ResolveRequest, failure: Concern, pip: PipRules
     ) -> list[Solution | Concern]:
         """Return why some lines of a request have no solution, and the solutions of the others."""
         if not 1 < len(request.requirements) <= MAX_LINES:
-            return [why_not]
-        good, solutions, reasons = [], [], []
+            return [failure]
+        solvable, solutions, reasons = [], [], []
         for line in request.requirements:
             # One line does not have the hashes of its dependencies, which are on other lines.
             alone = structs.replace(request, requirements=(line,), require_hashes=False)
@@ -222,14 +243,14 @@ class RequirementsPlanner:
             if isinstance(result, Concern):
                 reasons.append(result)
             else:
-                good.append(line)
+                solvable.append(line)
                 solutions.append(result)
         if not reasons:
             # The lines contradict each other, and only the reason of the whole says so.
-            return [*solutions, why_not]
+            return [*solutions, failure]
         # Together, the good lines may need other versions than each does alone, and those are the
         # ones that the install takes once the bad lines are corrected.
-        together = self._solve(structs.replace(request, requirements=tuple(good)), pip)
+        together = self._solve(structs.replace(request, requirements=tuple(solvable)), pip)
         if isinstance(together, Solution):
             return [*reasons, together]
         return [*reasons, *solutions]
@@ -242,8 +263,8 @@ class RequirementsPlanner:
         if self.task.machines.all_versions:
             newest = platforms.with_version(self.task.target)
             files |= platforms.wheels_for_all_versions(pin.files, newest)
-        inside = fragment(pin.url).get("subdirectory", "")
-        return PlannedPackage(pin.name, pin.version, frozenset(files), inside)
+        subdirectory = fragment(pin.url).get("subdirectory", "")
+        return PlannedPackage(pin.name, pin.version, frozenset(files), subdirectory)
 
 
 def _allows(specifier: str, version: str) -> bool:
@@ -252,12 +273,12 @@ def _allows(specifier: str, version: str) -> bool:
     return True
 
 
-def _about_hashes(wanted: Requirements, pins: Sequence[Pin]) -> Iterator[Concern]:
+def _doubts_about_hashes(wanted: Requirements, pins: Sequence[Pin]) -> Iterator[Concern]:
     """Yield a doubt if a file with hashes lacks dependencies, as when it is for another system."""
     request = wanted.everything
     if not lists_everything(request):
         return
-    listed = {each.name for each in all_requirements(request, ())}
+    listed = {requirement.name for requirement in all_requirements(request, ())}
     # pip-compile leaves these out, because environments usually have them.
     listed |= {"pip", "setuptools"}
     if added := sorted({pin.name for pin in pins if not pin.url} - listed):
@@ -267,7 +288,7 @@ def _about_hashes(wanted: Requirements, pins: Sequence[Pin]) -> Iterator[Concern
         )
 
 
-def _about_uv_pip(
+def _doubts_about_uv_pip(
     wanted: Requirements, pins: Sequence[Pin], installer: Installer
 ) -> Iterator[Concern]:
     """Yield a doubt for each of pip's choices that the settings of uv do not allow."""
@@ -276,7 +297,7 @@ def _about_uv_pip(
     remedy = "for `uv pip`, name the result of `uv pip compile` instead"
     for setting in wanted.older_choices_of_uv_pip:
         given = all_requirements(wanted.everything, ())
-        pinned = {x.name for x in given if is_pin(x)}
+        pinned = {requirement.name for requirement in given if is_pin(requirement)}
         if any(pin.name not in pinned and not pin.url for pin in pins):
             yield Concern(kind, f"it is resolved for pip, which ignores uv's {setting}", remedy)
     for limit in wanted.limits_of_uv_pip:
@@ -295,16 +316,18 @@ def _needed_elsewhere(
     if wanted.universal is None:
         return
     target = wanted.everything.target
-    requirements = [(each.requirement, "") for each in wanted.everything.requirements]
-    requirements += [(each, "") for each in (*wanted.for_other_targets, *of_repositories)]
+    of_project = [line.requirement for line in wanted.everything.requirements]
+    of_project += [*wanted.for_other_targets, *of_repositories]
+    with_extras = [(requirement, "") for requirement in of_project]
     for pin in pins:
         for extra in ("", *pin.extras):
-            requirements += [(each, extra) for each in pin.record.requires]
-    for each, extra in requirements:
+            with_extras += [(requirement, extra) for requirement in pin.record.requires]
+    for requirement, extra in with_extras:
         # Such as `colorama; os_name == "nt"` on Linux: `uv sync` makes a lock file first, and needs
         # the metadata of colorama for that.
-        if matches_anywhere(each.marker, extra) and not target.matches(each.marker, extra):
-            yield each.name
+        marker = requirement.marker
+        if matches_anywhere(marker, extra) and not target.matches(marker, extra):
+            yield requirement.name
     # The lock file must also hold for the oldest Python of the project, which a pin for this one
     # may not support.
     ends = RequiresPython.parse(wanted.universal).oldest_and_newest

@@ -8,8 +8,8 @@ from msgspec.structs import replace
 
 from dpip.base.http.urls import index_root
 from dpip.features.prefetch.reading.needs import Installer, Needs
-from dpip.features.prefetch.stored.index import OWN
-from dpip.features.prefetch.stored.offered import IndexOrder, OfferedPackages
+from dpip.features.prefetch.stored.index import NODE_INDEX
+from dpip.features.prefetch.stored.offered_packages import IndexOrder, OfferedPackages
 from dpip.resolver.stored import archive_at, is_file_of, solve_stored
 from dpip.simple.filenames import parse_version
 
@@ -36,20 +36,20 @@ class IndexView:
     ) -> ProjectPage | UnavailableFact:
         """Return a project with all files of a version, whether they are stored or not.
 
-        Other versions may be missing, unless that one is empty or invalid. If an index may hide the
-        project for lack of a login, the page has only the files whose SHA-256 is among the pinned.
+        Other versions may be missing, unless `version` is empty or invalid. If an index may hide
+        the project for lack of a login, the page has only the files whose SHA-256 is pinned.
         """
         return self.stored_page(name, version, order)
 
     def stored_page(
         self, name: str, version: str, order: IndexOrder
     ) -> ProjectPage | UnavailableFact:
-        """Return what `page` does, as the project was last seen."""
+        """Return a project like `page`, but always from the stored pages."""
         wanted = version if parse_version(version) else None
         return OfferedPackages(self.stored, order).listed(name, wanted)
 
     def is_absent(self, name: str, order: IndexOrder) -> bool:
-        """Return whether all places of an order are known to lack a project."""
+        """Return whether all indexes and link pages of an order are known to lack a project."""
         linked = (file for url in order.link_pages for file in self.stored.urls.links_on(url) or ())
         if any(is_file_of(file.filename, name) for file in linked):
             return False
@@ -58,10 +58,10 @@ class IndexView:
         if not self.is_offline:
             self.page(name, "", order)
             self.wait_for_pages()
-        places = OfferedPackages(self.stored, order).asked_for(name)
+        asked = OfferedPackages(self.stored, order).asked_for(name)
         return not any(
-            place.has_page(name) or self.stored.unanswered(index, [name])
-            for index, place in places.items()
+            index.has_page(name) or self.stored.unanswered(url, [name])
+            for url, index in asked.items()
         )
 
     def with_locked_hashes(
@@ -83,11 +83,11 @@ class IndexView:
             return replace(file, sha256=hashes[0].removeprefix("sha256:"))
         return file
 
-    def why_withheld(self, *_projects: str) -> str:
-        """Return why the page of one of some projects lacks files. Stored pages lack none."""
-        return ""
+    def why_withheld(self, *_projects: str) -> str | None:
+        """Return why the node withholds files of any of the projects. Stored pages lack none."""
+        return None
 
-    def expect(self, name: str, order: IndexOrder) -> None:
+    def request_early(self, name: str, order: IndexOrder) -> None:
         """Begin to get a page that is needed soon."""
 
     def store_link_page(self, url: str) -> None:
@@ -128,17 +128,18 @@ def order_for_solving(stored: StoredPackages, needs: Needs) -> IndexOrder:
 
 
 def _default_last(stored: StoredPackages, needs: Needs, extra: Sequence[str]) -> IndexOrder:
+    """Return an order with the `extra` indexes first, and the tool's default index last."""
     indexes = needs.indexes
     last = stored.index_at(indexes.default)
-    # For the others, such as the public index behind a mirror, the node's own index answers.
+    # The node's own index answers for what is not relayed, such as PyPI behind a mirror.
     relayed = [url for url in extra if url in stored.relayed]
-    if last == OWN:
-        # It stands for upstream, which must not be asked before the other indexes as well.
-        last = next((url for url in relayed if url in stored.upstream), OWN)
+    if last == NODE_INDEX:
+        # The node's index stands for upstream, which must not also be asked before the others.
+        last = next((url for url in relayed if url in stored.upstream), NODE_INDEX)
     return IndexOrder(
         urls=(*(url for url in relayed if url != last), last),
         # Whichever index pip asks, the node answers for the names that have another source.
-        has_other_sources=needs.installer is not Installer.PROJECT_TOOL and last != OWN,
+        has_other_sources=needs.installer is not Installer.PROJECT_TOOL and last != NODE_INDEX,
         link_pages=indexes.link_pages,
         has_only_links=indexes.no_index,
         is_certain=needs.installer is Installer.PROJECT_TOOL,

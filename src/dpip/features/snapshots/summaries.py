@@ -1,20 +1,14 @@
-"""What the commands of `dpip snapshot` share: how they name a snapshot, and describe its files."""
+"""The lines in which the commands of `dpip snapshot` describe a snapshot and its files."""
 
 from __future__ import annotations
 
-import contextlib
 import sys
-from pathlib import Path
 from typing import TYPE_CHECKING
 
-from dpip.base.errors import UsageError
 from dpip.base.git.sources import is_repository_archive, repository_name
 from dpip.base.units import counted, format_size, short_list
 from dpip.cli.text import printable
 from dpip.features.prefetch import platforms
-from dpip.features.published.indexes import Subscription
-from dpip.features.snapshots.importing import roots_of
-from dpip.store.archives.content_store import with_file_errors
 from dpip.tools.uv_pythons import python_version_in
 
 if TYPE_CHECKING:
@@ -24,51 +18,13 @@ if TYPE_CHECKING:
     from dpip.ipfs import CID
 
 
-class PrivateInSnapshot(UsageError):
-    """A snapshot has private packages, and `--include-private` is not given."""
-
-    slug = "private-in-snapshot"
-
-
-def is_file(snapshot: str) -> bool:
-    """Return whether an argument names a file, even one that is missing, and no CID.
-
-    Raises UsageError for a pipe or a device: a snapshot is not read in order.
-    """
-    path = Path(snapshot)
-    if path.exists() and not (path.is_file() or path.is_dir()):
-        raise UsageError(
-            f"{snapshot} is not a regular file", hint="save the snapshot to a file, and name that"
-        )
-    return path.is_file() or (snapshot.endswith(".car") and "@" not in snapshot)
-
-
-def named_snapshot(snapshot: str) -> Subscription:
-    """Return the snapshot that an argument names; of a file, only the header is read."""
-    if is_file(snapshot):
-        if not Path(snapshot).exists():
-            raise UsageError(
-                f"there is no file {snapshot}",
-                hint="give the path of the file, or its CID from `dpip snapshot list`",
-            )
-        with with_file_errors():
-            return Subscription("", root=str(roots_of(Path(snapshot))[0]))
-    with contextlib.suppress(UsageError):
-        if (subscription := Subscription.parse(snapshot)).root:
-            return subscription
-    raise UsageError(
-        f"{snapshot[:200]!r} is neither a file nor the CID of a snapshot",
-        hint="see `dpip snapshot list`; an index with a name is followed by `dpip index use`",
-    )
-
-
 def format_cids(root: CID | str, private_root: CID | None) -> str:
-    """Return what the user of a file compares with its maker. Only both CIDs cover all of it."""
+    """Return the CIDs by which a user checks a file. Only both together cover all of it."""
     return f"{root}\n{private_root}" if private_root else str(root)
 
 
 def print_label_of_cids(private_root: CID | None) -> None:
-    """Say what the lines of `format_cids` are. Scripts read those, so this is not among them."""
+    """Say on standard error what the lines of `format_cids` are, which scripts read."""
     label = "The CIDs of its public and of its private packages" if private_root else "Its CID"
     sys.stderr.write(f"{label}:\n")
 
@@ -90,7 +46,7 @@ def summary_of(files: Sequence[SnapshotFile]) -> str:
 
 
 def names_of(files: Iterable[SnapshotFile]) -> str:
-    """Return the first few projects of files."""
+    """Return the names of the first few projects of some files."""
     return short_list(sorted({file.project for file in files}))
 
 
@@ -103,9 +59,14 @@ def mention_pythons(files: Iterable[SnapshotFile]) -> None:
 
 def mention_repositories(files: Iterable[SnapshotFile]) -> None:
     """Say who can install the git dependencies in a snapshot, before it is carried anywhere."""
-    stored = {x.project for x in files if is_repository_archive(x.project, x.filename)}
-    if names := sorted({repository_name(each) for each in stored}):
+    if names := _repository_names(files):
         sys.stderr.write(
             "note: git dependencies install only with `dpip install` or `dpip run`, and git 2.31"
             f" or later; a client without dpip cannot get them: {short_list(names)}\n"
         )
+
+
+def _repository_names(files: Iterable[SnapshotFile]) -> list[str]:
+    """Return the names of the git repositories among some files, sorted."""
+    archives = (file for file in files if is_repository_archive(file.project, file.filename))
+    return sorted({repository_name(archive.project) for archive in archives})

@@ -1,4 +1,4 @@
-"""What a request and its pins require in one environment. Pure."""
+"""The requirements that apply in one environment: those of a request, and of its pins. Pure."""
 
 from __future__ import annotations
 
@@ -20,24 +20,27 @@ def applying(
     requirements: Iterable[Requirement], extras: Sequence[str], target: Target
 ) -> Iterator[Requirement]:
     """Yield the requirements of a package that hold with some of its extras, without markers."""
-    for each in requirements:
-        if any(target.matches(each.marker, extra) for extra in ("", *extras)):
-            yield replace(each, marker="")
+    for requirement in requirements:
+        if any(target.matches(requirement.marker, extra) for extra in ("", *extras)):
+            yield replace(requirement, marker="")
 
 
 def git_requirements(pins: Iterable[Pin], request: ResolveRequest) -> Iterator[Requirement]:
     """Yield what pins require from git repositories, unless an override replaces it."""
-    overrides = applying((each.requirement for each in request.overrides), (), request.target)
-    replaced = {each.name for each in overrides}
+    overrides = applying((line.requirement for line in request.overrides), (), request.target)
+    replaced = {override.name for override in overrides}
     for pin in pins:
-        from_git = [each for each in pin.record.requires if each.url.startswith("git+")]
-        kept = [each for each in from_git if each.name not in replaced]
-        yield from applying(kept, pin.extras, request.target)
+        from_git = [
+            requirement
+            for requirement in pin.record.requires
+            if requirement.url.startswith("git+") and requirement.name not in replaced
+        ]
+        yield from applying(from_git, pin.extras, request.target)
 
 
 def all_requirements(request: ResolveRequest, pins: Sequence[Pin]) -> Iterator[Requirement]:
     """Yield what a request and its pins require on its target, with the constraints."""
-    given = (each.requirement for each in (*request.requirements, *request.constraints))
+    given = (line.requirement for line in (*request.requirements, *request.constraints))
     yield from applying(given, (), request.target)
     for pin in pins:
         yield from applying(pin.record.requires, pin.extras, request.target)
@@ -45,7 +48,11 @@ def all_requirements(request: ResolveRequest, pins: Sequence[Pin]) -> Iterator[R
 
 def combined(name: str, requirements: Iterable[Requirement]) -> Requirement:
     """Return one requirement with all that some requirements demand of a package's version."""
-    specifiers = [each.specifier for each in requirements if each.name == name and each.specifier]
+    specifiers = [
+        requirement.specifier
+        for requirement in requirements
+        if requirement.name == name and requirement.specifier
+    ]
     return Requirement(name, ",".join(specifiers))
 
 
