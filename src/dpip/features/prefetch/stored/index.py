@@ -242,7 +242,8 @@ class StoredIndex:
         if offered := [row for row in present if row.filename not in withheld]:
             return part.offered.project_with(offered)
         if present:
-            return UnavailableFact("offline", withheld[present[-1].filename])
+            # The page was read, and an offline node would list no file on it.
+            return UnavailableFact("not-found", withheld[present[-1].filename])
         return not_stored(name)
 
     def _decisions(self, name: str, part: Project | None) -> Sequence[Notice]:
@@ -487,5 +488,5 @@ def _key_in_url(url: str) -> str:
 
 
 def not_stored(name: str) -> UnavailableFact:
-    """Return the fact that the solver gets for a project that is not stored."""
+    """Return what the solver gets in the place of a page."""
     return UnavailableFact("offline", f"{name} is not stored")
