@@ -21,6 +21,7 @@ from dpip.client.command.login_guard import login_guard
 from dpip.client.proxy.own_commands import HomeNode, OwnRelay
 from dpip.features.prefetch.concerns import missing
 from dpip.features.prefetch.fetching.check import check_files
+from dpip.features.prefetch.fetching.cooldown import exempting_locked_files
 from dpip.features.prefetch.fetching.node_client import PrefetchClient
 from dpip.features.prefetch.fetching.node_view import NodeView
 from dpip.features.prefetch.fetching.protection import protect_files
@@ -171,7 +172,11 @@ def _fetch_group(
 ) -> FetchedPlans:
     """Plan and download in turns, until the plans name no file that has not been tried."""
     began = time.time()
-    with _connected(tasks, settings, connection, claim, quiet=quiet) as downloads:
+    with (
+        _connected(tasks, settings, connection, claim, quiet=quiet) as downloads,
+        # Not for a snapshot: on the closed machine, any project could then take these files.
+        exempting_locked_files(downloads.node, tasks if for_this_home else ()),
+    ):
         while True:
             plans = downloads.plan(tasks)
             if for_this_home:
@@ -204,6 +209,7 @@ def plan_without_wheels(task: InstallTask, settings: Settings, *, quiet: bool) -
     with (
         FileClaim(Home(settings.home).claims) as claim,
         _connected([task], settings, connection, claim, quiet=quiet) as downloads,
+        exempting_locked_files(downloads.node, [task]),
     ):
         # No page says whether an archive at a URL can be had.
         is_at_url = downloads.stored.urls.is_responsible_for
@@ -225,6 +231,7 @@ class _Downloads:
         claim: FileClaim,
     ) -> None:
         self._claim = claim
+        self.node = client.node
         self.stored = view.stored
         self._client = client
         self._view = view
@@ -296,7 +303,7 @@ class _Downloads:
 
     def storage_errors(self, since: float) -> tuple[str, ...]:
         """Wait until the node has stored what it has sent; return what it has failed to store."""
-        return tuple(self._client.node.link.admin.post(END_COMMAND, since=since))
+        return tuple(self.node.link.admin.post(END_COMMAND, since=since))
 
     def mirror_hint(self) -> str | None:
         """Return the advice for requests that could not reach PyPI, if there were any."""

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from msgspec.structs import replace
 
 from dpip.base.http.urls import index_root
+from dpip.features.prefetch.planning.requirements import pinned_hashes
 from dpip.features.prefetch.reading.needs import Installer, Needs
 from dpip.features.prefetch.stored.index import NODE_INDEX
 from dpip.features.prefetch.stored.offered_packages import IndexOrder, OfferedPackages
@@ -74,7 +75,8 @@ class IndexView:
         self, request: ResolveRequest, order: IndexOrder, on_reading: OnReading
     ) -> Solution | Impossible:
         """Resolve a request. `on_reading` gets the metadata that is read. Raises DpipError."""
-        return solve_stored(request, OfferedPackages(self.stored, order, on_reading))
+        offered = OfferedPackages(self.stored, order, on_reading, pinned_hashes(request))
+        return solve_stored(request, offered)
 
     def archive_at(self, url: str, hashes: Sequence[str] = ()) -> CandidateFile:
         """Return the file at a URL, for which a lock file may allow some `hashes`."""

@@ -46,6 +46,17 @@ def all_requirements(request: ResolveRequest, pins: Sequence[Pin]) -> Iterator[R
         yield from applying(pin.record.requires, pin.extras, request.target)
 
 
+def pinned_hashes(request: ResolveRequest) -> dict[str, frozenset[str]]:
+    """Return the SHA-256 hashes that the lines of a request allow, by project."""
+    hashes: dict[str, frozenset[str]] = {}
+    for line in (*request.requirements, *request.constraints):
+        if line.hashes:
+            name = line.requirement.name
+            of_line = frozenset(digest.removeprefix("sha256:") for digest in line.hashes)
+            hashes[name] = of_line.union(hashes.get(name, ()))
+    return hashes
+
+
 def combined(name: str, requirements: Iterable[Requirement]) -> Requirement:
     """Return one requirement with all that some requirements demand of a package's version."""
     specifiers = [

@@ -131,7 +131,7 @@ class StoredIndex:
         catalog.check_against(archives.has)
         self._links_to_ipfs: dict[int, bool] = {}
         self.project = cache(self._read_project)
-        """Returns a project with the files that are stored."""
+        """Returns a project with the files that are stored, and that the rules allow."""
         self.listed = lru_cache(MAX_PAGES)(self._read_listed)
         """Returns a project with the listed files of one version, or of all versions for None."""
 
@@ -227,17 +227,21 @@ class StoredIndex:
         part = self._read_page(name, None if version is None else [version])
         return part.offered.project() if part else not_stored(name)
 
-    def _read_project(self, name: str) -> ProjectPage | UnavailableFact:
+    def _read_project(
+        self, name: str, pinned: frozenset[str] = frozenset()
+    ) -> ProjectPage | UnavailableFact:
+        """Return the stored files of a project. No cooldown withholds the `pinned` hashes."""
         if (part := self._read_page(name, [], with_stored=True)) is None:
             return not_stored(name)
         rows = {_key_in_url(row.url): row for row in part.offered.rows()}
         stored = self._catalog.stored_keys(rows)
         notices = self._decisions(name, part.stored)
-        withheld = {
-            notice.filename: notice.message
-            for notice in notices
-            if notice.kind is not NoticeKind.ALLOWED
-        }
+        locked = {rows[key].filename for key in pinned if key in rows}
+        withheld = {}
+        for notice in notices:
+            is_exempt = notice.kind is NoticeKind.COOLDOWN and notice.filename in locked
+            if notice.kind is not NoticeKind.ALLOWED and not is_exempt:
+                withheld[notice.filename] = notice.message
         present = [rows[key] for key in rows if key in stored]
         if offered := [row for row in present if row.filename not in withheld]:
             return part.offered.project_with(offered)

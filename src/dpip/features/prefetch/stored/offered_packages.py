@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec.structs import replace
@@ -24,7 +24,7 @@ from dpip.resolver.stored import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Iterable, Mapping
 
     from dpip.features.prefetch.stored.index import StoredIndex
     from dpip.features.prefetch.stored.packages import StoredPackages
@@ -61,6 +61,8 @@ class OfferedPackages:
     order: IndexOrder
     on_reading: Callable[[Iterable[Dependencies]], None] = lambda _: None
     """Is called with the metadata that the solver reads."""
+    pinned_hashes: Mapping[str, frozenset[str]] = field(default_factory=dict)
+    """The hashes that the request has for each project. No cooldown withholds these files."""
 
     def asked_for(self, name: str) -> dict[str, StoredIndex]:
         """Return the indexes that a tool asks for a project: what is stored of each, by URL."""
@@ -93,15 +95,16 @@ class OfferedPackages:
     def project(self, key: str) -> ProjectPage | UnavailableFact:
         """Return a project with the files that are stored."""
         name, source = split_page_key(key)
+        pinned = self.pinned_hashes.get(name, frozenset())
         if source:
-            return self.stored.answering(self.stored.index_at(source), name).project(name)
+            return self.stored.answering(self.stored.index_at(source), name).project(name, pinned)
         by_url = self.stored.urls
         from_indexes: ProjectPage | UnavailableFact = not_stored(name)
         if not self.order.has_only_links or by_url.in_snapshots(name):
             # Here it costs nothing to look at the supplemental indexes too. They are tried last.
             order = self.order.searching_all([name] if self.order.rule.supplemental else [])
             offered = OfferedPackages(self.stored, order)
-            from_indexes = offered._merged(name, lambda index: index.project(name))
+            from_indexes = offered._merged(name, lambda index: index.project(name, pinned))
         linked = (file for url in self.order.link_pages for file in by_url.links_on(url) or ())
         stored = by_url.stored_among(file for file in linked if is_file_of(file.filename, name))
         page = from_indexes if isinstance(from_indexes, ProjectPage) else None
