@@ -35,7 +35,7 @@ FOR_ONE_TOOL = {
     "features/prefetch/planning/locked.py": {"uv"},
     "features/prefetch/planning/planner.py": {"uv"},
     "features/prefetch/planning/repositories.py": {"uv"},
-    "features/prefetch/reading/pythons.py": {"uv"},
+    "features/prefetch/reading/python_candidates.py": {"uv"},
     "features/prefetch/reading/requirements.py": {"uv"},
     "features/prefetch/reading/tasks.py": {"uv"},
     "features/prefetch/running/trial.py": {"pip", "uv"},

@@ -13,7 +13,8 @@ from packaging.tags import platform_tags
 from tests.lib import interpreters, programs
 from tests.lib.wheels import Archive, _metadata, tar_bytes, wheel, wheel_bytes
 
-from dpip.features.prefetch.reading.pythons import Pythons, minor_version
+from dpip.features.prefetch.reading.python_candidates import Pythons
+from dpip.features.prefetch.reading.pythons import minor_version
 from dpip.home import Home
 from dpip.tools import package_tool
 

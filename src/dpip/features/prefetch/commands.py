@@ -2,7 +2,7 @@
 
 Exit code 1 means that something is missing for a project, or that this is unknown. The examples and
 fixtures below a project do not count for that (`reading/scope.py`), and neither do the Pythons that
-are only guesses (`reading/pythons.py`).
+are only guesses (`reading/python_candidates.py`).
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from dpip.features.prefetch.fetching.seeds import fetch_seeds
 from dpip.features.prefetch.options import add_selection, selection_of
 from dpip.features.prefetch.reading import unread
 from dpip.features.prefetch.reading.needs import Installer
-from dpip.features.prefetch.reading.pythons import Pythons
+from dpip.features.prefetch.reading.python_candidates import Pythons
 from dpip.features.prefetch.reading.tasks import (
     PrefetchRequest,
     read_projects,

@@ -17,7 +17,8 @@ from dpip import projects
 from dpip.base.units import counted, short_list, shortened
 from dpip.cli.text import printable
 from dpip.features.prefetch.concerns import ConcernKind
-from dpip.features.prefetch.reading.pythons import Pythons, whole_version
+from dpip.features.prefetch.reading.python_candidates import Pythons
+from dpip.features.prefetch.reading.pythons import whole_version
 from dpip.features.prefetch.verdict import Status
 
 if TYPE_CHECKING:

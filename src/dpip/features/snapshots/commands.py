@@ -269,7 +269,7 @@ def _has_folder(folders: ProjectFolders, project: str, folder: CID) -> bool:
 def _files_if_readable(config: Settings, address: str, root: str) -> list[SnapshotFile]:
     """Return the files of a snapshot that is named by its CID; none if it cannot be read.
 
-    That is only a warning, because the node may be able to reach a source that this command cannot.
+    An unreadable one gets only a warning: the node may reach a source that this command cannot.
     """
     try:
         with reading.opened(config, address) as blocks:

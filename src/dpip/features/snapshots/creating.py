@@ -389,6 +389,7 @@ def _gather(config: Settings, args: argparse.Namespace, claim: FileClaim) -> _Co
             f"no requirements found in {places}",
             hint="name a lock file, a requirements file, or the folder of a project",
         )
+    # `targets` are the tasks whose machines the snapshot is made for.
     tasks = read.tasks
     if args.with_python:
         # Each guess would add a whole Python, or fail for lack of one.
@@ -443,7 +444,7 @@ def _results(
 ) -> list[TaskResult]:
     """Return the result of each task in a snapshot that has all the fetched files."""
     installs = []
-    # The requirements files of a wheelhouse leave no choice.
+    # A wheelhouse pins each release, so no project can take the release of another.
     offered = AllReleases(FetchedPlans() if args.format == "wheelhouse" else fetched)
     for task, own_plan in zip(tasks, fetched.plans, strict=True):
         plan = own_plan.with_concerns(offered.doubts(task, own_plan))
@@ -538,7 +539,7 @@ def _seeds_to_add(
             record for record in (*needed, *seeds) if exits.refusal_of(Recipient.CARRIER, record)
         )
     if args.format == "wheelhouse":
-        # Its pip command applies no build constraints, so a build would take the newer seed.
+        # A wheelhouse's pip command has no build constraints, so builds would take the newer seed.
         constrained = {
             constraint.requirement.name
             for task in targets

@@ -1,7 +1,7 @@
-"""What `dpip snapshot create` does about the verdicts on its projects.
+"""Turns the verdicts on the projects of a snapshot into its refusal, or into warnings.
 
-Behind an air gap, a fault shows only after the transfer. So the three results look different, and
-one that says `stored` has no warning that people would learn to ignore.
+Behind an air gap, a fault shows only after the transfer. So the three verdicts look different, and
+`stored` comes with no warning that people would learn to ignore.
 """
 
 from __future__ import annotations

@@ -16,11 +16,13 @@ from dpip.base.errors import UsageError
 from dpip.base.http.credentials import Login
 from dpip.base.http.urls import index_root
 from dpip.base.pip.indexes import public_index
+from dpip.base.system.places import PYTHON
 from dpip.features.prefetch.reading import search
 from dpip.features.prefetch.reading.files import RemoteIncludes
 from dpip.features.prefetch.reading.needs import LocalProject, Needs
 from dpip.features.prefetch.reading.project import needs_of
-from dpip.features.prefetch.reading.pythons import PYTHON, PythonCandidate, Pythons, whole_version
+from dpip.features.prefetch.reading.python_candidates import PythonCandidate, Pythons
+from dpip.features.prefetch.reading.pythons import whole_version
 from dpip.features.prefetch.running.trial_settings import needs_uv_pip
 from dpip.projects.build_needs import build_needs
 from dpip.resolver.markers.environment import target

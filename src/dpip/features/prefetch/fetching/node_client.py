@@ -53,6 +53,7 @@ MAX_ERROR = 2**16
 """Maximum size of an error response in bytes."""
 FIRST_INDEX = IndexRule()
 MAX_TRANSFERS = 8
+"""Number of downloads at a time."""
 ATTEMPTS = 3
 """Number of requests for a file whose transfer breaks off. The node resumes its own download."""
 

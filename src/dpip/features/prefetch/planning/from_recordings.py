@@ -159,11 +159,8 @@ def _page_for(view: IndexView, file: RecordedFile) -> ProjectPage | UnavailableF
     """Return the page that should list a recorded file."""
     order = _order_for(view, file)
     page = view.page(file.name, file.version, order, [file.sha256])
-    if (
-        isinstance(page, UnavailableFact)
-        and page.cause != "not-found"
-        and order.urls != (NODE_INDEX,)
-    ):
+    is_unreadable = isinstance(page, UnavailableFact) and page.cause != "not-found"
+    if is_unreadable and order.urls != (NODE_INDEX,):
         # The password for an extra index may have been in the command, which is not kept.
         return view.stored_page(file.name, file.version, order)
     return page
@@ -200,6 +197,7 @@ def _plan_without_file(reason: str, task: InstallTask) -> Plan:
 
 
 def _remedy(task: InstallTask) -> str:
+    """Return the advice for renewing the recordings of a task."""
     if task.project.is_additions:
         return (
             "run `dpip prefetch -- COMMAND` again in a new environment, or drop all recordings with"
@@ -321,13 +319,10 @@ def _newer_versions(
         return
     wanted = combined(file.name, [*limits, Requirement(file.name, f">{taken.public}")])
     # pip's setting `pre` holds for builds and for the install alike.
-    allows_prereleases = task.needs.limits.build_releases.allows_prereleases(file.name)
+    has_setting = task.needs.limits.build_releases.allows_prereleases(file.name)
+    allows_prereleases = has_setting or NEWEST_PIP.allows_prereleases(wanted)
     for version in matching_versions(wanted, page, task.target):
-        if (
-            allows_prereleases
-            or NEWEST_PIP.allows_prereleases(wanted)
-            or not is_prerelease(version)
-        ):
+        if allows_prereleases or not is_prerelease(version):
             yield version
 
 
@@ -341,7 +336,7 @@ def _is_readable_only_by_trial(task: InstallTask) -> bool:
 def _after_failed_trial(plan: Plan, trial: Trial, task: InstallTask) -> Plan:
     """Return a plan with a doubt that says why its trial has failed."""
     if task.excluded and not trial.command:
-        # The trial has installed the excluded packages too, so it says nothing about the rest.
+        # A trial includes the excluded packages, so it says nothing about the rest.
         return plan
     remedy = f"{_remedy(task)} once that is fixed, or `{task.project.forget_command()}`"
     requirements = task.needs.requirements

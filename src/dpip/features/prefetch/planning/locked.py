@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from dpip.projects.without_builds import LockedPackage
     from dpip.resolver.search.facts import CandidateFile
 
-_WITH_CREDENTIALS = r"""https?://[^\s"'/@]{1,2000}@[\w.:-]+/[^\s"'#]+"""
+_URL_WITH_CREDENTIALS = r"""https?://[^\s"'/@]{1,2000}@[\w.:-]+/[^\s"'#]+"""
 
 
 def plan_lock(view: IndexView, git: GitDependencies, task: InstallTask) -> Plan:
@@ -146,7 +146,7 @@ def _plan_archive(view: IndexView, package: LockedPackage, task: InstallTask) ->
 
 def _with_credentials(url: str, task: InstallTask) -> str:
     """Return a locked URL with its credentials, which uv leaves in pyproject.toml."""
-    for written in re.findall(_WITH_CREDENTIALS, text_of(task.project.folder / PROJECT_FILE)):
+    for written in re.findall(_URL_WITH_CREDENTIALS, text_of(task.project.folder / PROJECT_FILE)):
         if without_credentials(written) == url:
             return str(written)
     return url
@@ -156,6 +156,7 @@ def _plan_listed(
     view: IndexView, package: LockedPackage, page: ProjectPage | UnavailableFact, task: InstallTask
 ) -> Plan:
     """Plan the files that the tool may ask for, as far as the node offers them."""
+    # The tool chooses among the files in its lock file, if that has URLs, and else on the page.
     choices = _page_of_lock(package) or page
     if isinstance(choices, UnavailableFact):
         return _plan_of_missing(package, choices.detail)
@@ -182,7 +183,7 @@ def _plan_listed(
         return plan + _plan_of_missing(package, f"{lacking[0].filename} is not stored")
     why = _why_no_file(view, package, page, task)
     if not offered and view.why_withheld(package.name):
-        # A package without files would be checked against the same rules once more.
+        # Without `plan`: `check_files` would name the rule again for a package without files.
         return _plan_of_missing(package, why)
     for_target = locked_files(package, choices, task.target, formats)
     if not for_target or for_target[0] in lacking:

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from dpip.resolver.stored import PipRules
 
 MAX_SEARCHES = 50
+"""Number of searches in which releases are excluded one by one."""
 
 
 @dataclass(frozen=True, slots=True)

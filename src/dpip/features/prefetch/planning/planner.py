@@ -142,7 +142,7 @@ class Planner:
                 yield unsolved(f"--find-links {without_credentials(url)} is not stored")
 
     def _with_builds(self, plan: Plan, requirements: RequirementsPlanner) -> Plan:
-        """Add what the builds of a plan require. That may have to be built as well."""
+        """Add what the builds of a plan require. Those packages may have to be built in turn."""
         order = requirements.order
         if not order.link_pages:
             # dpip seeks no build requirements in a folder of --find-links, so an index stands in.
@@ -201,7 +201,7 @@ class Planner:
         try:
             with index.opened(file) as path:
                 build = build_needs(build_files_in_archive(path, name), name, sourced=None)
-                # A doubt about plugins may be dropped later, so it must not hide this one.
+                # A doubt about plugins may be dropped later, so hidden dependencies come before it.
                 has_lasting_doubt = build.doubt and not build.plugin_groups
                 has_hidden_dependencies = (
                     not (has_lasting_doubt or is_locked) and static_metadata(path, name) is None
@@ -225,6 +225,7 @@ class Planner:
         return Plan(builds=(build,), concerns=(concern,))
 
     def _store_answers(self, looked_up: Iterable[str], order: IndexOrder) -> None:
+        """Store what each index says about the names that a tool will look up on it."""
         # One index after the other: an answer of the first may spare the next one the question.
         for index, names in self._unanswered(looked_up, order):
             self._view.store_answers(index, names)

@@ -132,10 +132,10 @@ class GitDependencies:
             version = project.version
         return replace(plan, packages=(PlannedPackage(package.name, version, frozenset()),))
 
-    def follow(self, selection: InstallRequest) -> RequestWithGit:
+    def follow(self, install: InstallRequest) -> RequestWithGit:
         """Return the plan for git requirements, and a request that has their dependencies too."""
-        request = selection.request
-        waiting = list(dict.fromkeys(selection.repositories))
+        request = install.request
+        waiting = list(dict.fromkeys(install.repositories))
         plan = Plan()
         urls: dict[str, str] = {}
         added: list[UserRequirement] = []
@@ -167,7 +167,7 @@ class GitDependencies:
         # Another package may require a withheld name too, and an index may have a stranger's.
         request = request_without(structs.replace(request, sources=tuple(sources)), withheld)
         # The first limit on a name counts.
-        limits = {limit.name: limit.url for limit in reversed(selection.limits_by_url)}
+        limits = {limit.name: limit.url for limit in reversed(install.limits_by_url)}
         return RequestWithGit(plan, request, urls, limits)
 
     def _why_not_followed(

@@ -46,6 +46,7 @@ if TYPE_CHECKING:
     from dpip.resolver.stored import PipRules
 
 MAX_AMENDMENTS = 50
+"""Number of times that a request is changed and solved again."""
 
 
 class _TargetOfPip(Target, frozen=True):
@@ -140,6 +141,7 @@ class ToolSolver:
     def _run_resolver(
         self, request: ResolveRequest, order: IndexOrder, on_reading: OnReading
     ) -> Solution | Concern:
+        """Return the solution of a request, or its failure or error as a concern."""
         needs_build = False
         try:
             result = self._view.solve(request, order, on_reading)

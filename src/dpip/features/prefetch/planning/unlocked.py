@@ -72,7 +72,7 @@ class RequirementsPlanner:
         parts: list[tuple[str | None, _Resolved]] = [(None, whole)]
         if wanted.parts and not whole.is_solved:
             # Extras such as `cpu` and `gpu` may exclude each other, but each can be installed.
-            parts = [(name, self._resolve(selection)) for name, selection in wanted.parts]
+            parts = [(name, self._resolve(install)) for name, install in wanted.parts]
         plan = Plan.sum(self._as_set(part, name) for name, part in parts)
 
         if production := wanted.production:
@@ -111,7 +111,7 @@ class RequirementsPlanner:
             resolved = self._resolve(InstallRequest(request, from_git))
         plan = replace(resolved.plan, not_offered=absent)
         if limits.inherited_constraints:
-            # The version of pip that will install is not known, so both kinds get their files.
+            # Only older pips apply these to builds, and either kind of pip may install.
             constraints = (*request.constraints, *limits.inherited_constraints)
             request = structs.replace(request, constraints=constraints)
             for_older_pip = self._resolve(InstallRequest(request, from_git))
@@ -129,13 +129,13 @@ class RequirementsPlanner:
         packages = tuple(map(self._package_of, resolved.pins))
         return replace(resolved.plan, sets=(PackageSet(packages, alternative, is_production),))
 
-    def _resolve(self, selection: InstallRequest) -> _Resolved:
+    def _resolve(self, install: InstallRequest) -> _Resolved:
         """Resolve a request as current tools do, and add the files that older ones take.
 
         Like an old pip, the resolver repairs invalid requirements such as `rug>=1.0.*`. uv, and pip
         from 24.1 on, skip a release that has one.
         """
-        lenient = strict = self._for_all_pips(selection)
+        lenient = strict = self._for_all_pips(install)
         for _ in range(MAX_AMENDMENTS):
             refused = [pin for pin in strict.pins if pin.record.repaired]
             if not refused:
@@ -143,10 +143,10 @@ class RequirementsPlanner:
             exclusions = (
                 UserRequirement(Requirement(pin.name, f"!={pin.version}")) for pin in refused
             )
-            constraints = (*selection.request.constraints, *exclusions)
-            request = structs.replace(selection.request, constraints=constraints)
-            selection = selection._replace(request=request)
-            strict = self._for_all_pips(selection)
+            constraints = (*install.request.constraints, *exclusions)
+            request = structs.replace(install.request, constraints=constraints)
+            install = install._replace(request=request)
+            strict = self._for_all_pips(install)
             if not strict.is_solved:
                 break
         doubts = (
@@ -159,39 +159,39 @@ class RequirementsPlanner:
         )
         return replace(lenient, plan=lenient.plan.with_concerns(doubts))
 
-    def _for_all_pips(self, selection: InstallRequest) -> _Resolved:
+    def _for_all_pips(self, install: InstallRequest) -> _Resolved:
         """Resolve a request as the newest pip does, and add the files that the oldest one takes.
 
         It is not known which version of pip will install, and they differ about pre-releases.
         """
-        newest = self._with_git(selection, NEWEST_PIP)
+        newest = self._with_git(install, NEWEST_PIP)
         has_prerelease = any(is_prerelease(pin.version) and not pin.url for pin in newest.pins)
         if self.order.rule == PIP_RULE.rule and has_prerelease:
-            oldest = self._with_git(selection, OLDEST_PIP)
+            oldest = self._with_git(install, OLDEST_PIP)
             if oldest.is_solved:
                 return replace(newest, plan=newest.plan + oldest.plan)
         return newest
 
-    def _with_git(self, selection: InstallRequest, pip: PipRules) -> _Resolved:
+    def _with_git(self, install: InstallRequest, pip: PipRules) -> _Resolved:
         """Resolve a request with git dependencies. A solution may reveal more of those."""
         while True:
-            followed = self.git.follow(selection)
+            followed = self.git.follow(install)
             results = self._on_all_systems(followed.for_solver(), pip)
             solutions = [result for result in results if isinstance(result, Solution)]
             pins = [pin for solution in solutions for pin in solution.pins]
             not_followed = [
                 requirement
                 for requirement in followed.by_url(pins)
-                if requirement not in selection.repositories
+                if requirement not in install.repositories
             ]
             from_git = [
                 requirement for requirement in not_followed if requirement.url.startswith("git+")
             ]
             if not from_git:
                 break
-            selection = selection._replace(repositories=(*selection.repositories, *from_git))
+            install = install._replace(repositories=(*install.repositories, *from_git))
         wanted = followed.wanted(pins)
-        required = {requirement.name for requirement in (*wanted, *selection.repositories)}
+        required = {requirement.name for requirement in (*wanted, *install.repositories)}
         concerns = [result for result in results if isinstance(result, Concern)]
         concerns += (unsolved(not_fetched(requirement.url)) for requirement in not_followed)
         plan = followed.plan + Plan(
@@ -259,6 +259,7 @@ class RequirementsPlanner:
         return self.solver.solve(request, self.order, self.task, pip)
 
     def _package_of(self, pin: Pin) -> PlannedPackage:
+        """Return a pin with its file, and with the wheels for other versions of the system."""
         files = {pin.file}
         if self.task.machines.all_versions:
             newest = platforms.with_version(self.task.target)
@@ -268,6 +269,7 @@ class RequirementsPlanner:
 
 
 def _allows(specifier: str, version: str) -> bool:
+    """Return whether a specifier allows a version. An invalid one allows any."""
     with suppress(InvalidSpecifier):
         return SpecifierSet(specifier).contains(version, prereleases=True)
     return True

@@ -21,7 +21,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
 
 MAX_FOLDERS = 200
+"""Number of folders that are searched."""
 MAX_FILES = 200
+"""Number of files that are taken by their names, and again as includes."""
 _REQUIREMENTS_SUFFIXES = frozenset({".txt", ".in", ".pip"})
 _INCLUDE = re.compile(r"(?m)^[ \t]*(?:-[rc]|--requirement|--constraint)[ \t=]*(\S+)")
 _PROSE_SUFFIXES = frozenset({".md", ".rst"})

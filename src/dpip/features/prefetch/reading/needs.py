@@ -241,7 +241,7 @@ class Machines:
     all_versions: bool = False
     """Whether the machines have every version of the target's system; see `platforms.py`."""
     names_version: bool = True
-    """Whether the user has chosen the target's version of its system, which then has to work."""
+    """Whether the user has named a version of the system. Files for that one are then required."""
     python_from: str = field(default="", compare=False)
     """What has chosen the Python, such as ".venv" or "--python"."""
     is_guess: bool = field(default=False, compare=False)

@@ -26,10 +26,12 @@ from dpip.features.prefetch.reading.needs import (
     Needs,
 )
 from dpip.features.prefetch.reading.project import is_for_pip, needs_of
-from dpip.features.prefetch.reading.pythons import (
+from dpip.features.prefetch.reading.python_candidates import (
     PythonCandidate,
     Pythons,
     first_deciding,
+)
+from dpip.features.prefetch.reading.pythons import (
     minor_version,
     other_implementation,
     shown_path,
@@ -67,6 +69,7 @@ if TYPE_CHECKING:
     Recordings = Mapping[Path, Sequence[Recording]]
 
 _WITH_VERSION = re.compile("manylinux|musllinux|macosx")
+"""Matches a value of `--platform` that names a version of its system."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +112,8 @@ class PrefetchRequest:
                 )
 
     def _target(self, python: str, platform: str | None) -> Target:
-        target, own = _target(whole_version(python), platform), _target(None, platform)
+        target = _cached_target(whole_version(python), platform)
+        own = _cached_target(None, platform)
         if not self.pythons and minor_version(python) == minor_version(own.python):
             # For dpip's own version, the running interpreter knows the wheel tags best.
             return structs.replace(target, tags=own.tags)
@@ -122,8 +126,13 @@ def _all_deciding(versions: Iterable[str], place: str) -> list[PythonCandidate]:
 
 
 @lru_cache(maxsize=64)
-def _target(python: str | None, platform: str | None) -> Target:
+def _cached_target(python: str | None, platform: str | None) -> Target:
     return environment.target(python, platform)
+
+
+def _this_machine() -> Target:
+    """Return the target for dpip's own Python on this machine."""
+    return _cached_target(None, None)
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,7 +183,7 @@ def read_projects(
 
 
 def _pythons_of_tasks(tasks: Sequence[InstallTask]) -> list[PythonCandidate]:
-    """Return a candidate for each minor version of some tasks. It is a guess if all of them are."""
+    """Return a candidate for each minor version of some tasks: a guess if it is one for all."""
     by_minor: dict[str, PythonCandidate] = {}
     for task in sorted(tasks, key=lambda task: task.machines.is_guess):
         machines = task.machines
@@ -197,11 +206,12 @@ def with_tasks_of_uv_pip(tasks: Sequence[InstallTask]) -> list[InstallTask]:
 
 
 def project_of_requirement(requirement: str) -> LocalProject:
-    """Return what stands in the place of a file for a single requirement."""
+    """Return the project that stands for a value of `--with`."""
     return LocalProject(Path("--with"), is_named=True, requirement=requirement)
 
 
 def _project_of_argument(requirement: str) -> LocalProject:
+    """Return the project for a value of `--with`. Raises UsageError for an option or comment."""
     if not re.fullmatch(r"[^-#\s][^\r\n]*", requirement):
         raise UsageError(
             f"--with {requirement!r} is not a requirement",
@@ -229,10 +239,10 @@ def _tasks_of(
         if needs is None:
             continue
         concerns = list(needs.concerns)
-        if not named and (
-            concern := _concern_about_python(project, tool, machines.target, pythons)
-        ):
-            concerns.append(concern)
+        if not named:
+            concern = _concern_about_python(project, tool, machines.target, pythons)
+            if concern:
+                concerns.append(concern)
         if of_conda is not None and len(of_conda) != 1:
             concerns.append(_doubt_about_conda(of_conda))
         needs = replace(needs, concerns=tuple(concerns))
@@ -241,7 +251,7 @@ def _tasks_of(
 
 def _preferred_of_conda(versions: Sequence[str]) -> Sequence[str]:
     """Return one of the Pythons that a file of conda admits: dpip's own, or else the first."""
-    own = minor_version(_target(None, None).python)
+    own = minor_version(_this_machine().python)
     return [own] if own in versions else versions[:1]
 
 
@@ -301,16 +311,23 @@ def _without_covered_projects(
             continue
         folder = task.project.folder.resolve()
         for other in installing.get(folder, ()):
-            # The lock file of an example has the user's project, but not its groups and extras.
-            is_example = (
-                folder in named_folders and folder in other.project.folder.resolve().parents
-            )
-            is_locked = folder in other.locked_folders and not is_example
-            is_covered = is_locked or _depends_on(task, other)
-            if is_covered and other.project not in left_out:
+            if other.project in left_out:
+                continue
+            if _is_covered_by(task, other, is_named_folder=folder in named_folders):
+                left_out.setdefault(task.project, other.project)
                 left_out.setdefault(task.project, other.project)
     _mention_covered_projects(left_out)
     return [task for task in tasks if task.project not in left_out]
+
+
+def _is_covered_by(task: InstallTask, other: InstallTask, *, is_named_folder: bool) -> bool:
+    """Return whether a task's project must count only as a part of an `other` that installs it."""
+    folder = task.project.folder.resolve()
+    # The lock file of an example has the user's project, but not its groups and extras.
+    is_example = is_named_folder and folder in other.project.folder.resolve().parents
+    if folder in other.locked_folders and not is_example:
+        return True
+    return _depends_on(task, other)
 
 
 def _mention_covered_projects(covering: Mapping[LocalProject, LocalProject]) -> None:
@@ -333,7 +350,7 @@ def _depends_on(task: InstallTask, other: InstallTask) -> bool:
         return False
     built_by_other = other.built_folders - task.built_folders - {task.project.folder.resolve()}
     if built_by_other and other.needs.has_concern(ConcernKind.HIDDEN_DEPENDENCIES):
-        return True  # Their names, or what they require, are known only after a build.
+        return True  # Only a build shows the names and requirements of those projects.
     if task.needs.requirements is None:
         return False
     lines = task.needs.requirements.everything.requirements
@@ -354,7 +371,7 @@ def _credentials_in_variables(places: Sequence[Path]) -> dict[str, Login]:
 
 
 def folders_in(places: Sequence[Path], recordings: Recordings) -> Iterator[Path]:
-    """Yield the folders with recordings in and below some `places`, and beside those of files."""
+    """Yield the folders with recordings: in or below a named folder, or beside a named file."""
     named_folders = [place.resolve() for place in filter(os.path.isdir, places)]
     folders_of_files = {
         working_directory(place).resolve() for place in filter(os.path.isfile, places)
@@ -367,9 +384,10 @@ def folders_in(places: Sequence[Path], recordings: Recordings) -> Iterator[Path]
 def recordings_of(
     request: PrefetchRequest, recordings: Recordings
 ) -> Iterator[tuple[Path, list[Recording]]]:
-    """Yield by folder all recordings in the folders of a request, and the trials of its projects.
+    """Yield the recordings that a request names, by folder: for `--forget`. Raises UsageError.
 
-    With values of `--with`, only the trials of those values are yielded. Raises UsageError.
+    These are all recordings in and below its folders, and the trials of its files. With values of
+    `--with`, they are only the trials of those values.
     """
     folders: list[Path] = []
     projects = list(map(project_of_requirement, request.requirements))
@@ -431,7 +449,7 @@ def _tasks_of_additions(
     if usual and not compiled_for:
         candidates = usual
     else:
-        versions = compiled_for or used or [_target(None, None).python]
+        versions = compiled_for or used or [_this_machine().python]
         candidates = _all_deciding(versions, "the recorded commands")
     for machines in request.machines(candidates):
         concerns: list[Concern] = []
@@ -450,7 +468,7 @@ def _pythons_of(command: Recording) -> list[str]:
 def _doubts_about_commands(pythons: Sequence[str], target: Target) -> Iterator[Concern]:
     """Yield why commands that have run with some `pythons` may need more on a target."""
     python = minor_version(target.python)
-    if platforms.platform_of(target) != platforms.platform_of(_target(None, None)):
+    if platforms.platform_of(target) != platforms.platform_of(_this_machine()):
         yield uncertain("they were fetched on another platform, so the command may need more")
     elif pythons and python not in pythons:
         yield uncertain(

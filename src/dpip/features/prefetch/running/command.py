@@ -23,7 +23,8 @@ from dpip.client.proxy.report import ProxyReport
 from dpip.client.run.tool_run import run_through_node
 from dpip.features.prefetch import platforms
 from dpip.features.prefetch.reading import unread
-from dpip.features.prefetch.reading.pythons import Pythons, minor_version
+from dpip.features.prefetch.reading.python_candidates import Pythons
+from dpip.features.prefetch.reading.pythons import minor_version
 from dpip.features.prefetch.recordings import Recording, digest_of, save_recording
 from dpip.features.prefetch.running.observed_files import observed_files, wheels_in
 from dpip.features.prefetch.running.scratch import scratch_folder

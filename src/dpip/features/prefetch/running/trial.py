@@ -66,13 +66,14 @@ if TYPE_CHECKING:
 MAX_COPY = 2 * 2**30
 """Bytes of a repository that are copied, without the objects of git."""
 MAX_REASON = 500
+"""Number of characters of a tool's error that are stored."""
 _PIP_SECTION = "pip-section-of-environment.txt"
 """The file beside an environment.yml in which a trial gives pip the `pip:` section, like conda."""
 _NOT_COPIED = frozenset({"node_modules", "__pycache__", ".tox", ".nox", ".pdm-python"})
 _PROXIES = ("HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "http_proxy", "https_proxy", "all_proxy")
 _ERROR = re.compile(r"(?i)^\W*(?:\w*error\b|failed\b|unable\b)|\[\w+Error\]")
 _CAUSE = re.compile(r"(?i)(?:cause:|caused by:|[├╰]─▶) *")
-"""How uv begins each line below an error. The last one has the real reason."""
+"""Matches how uv begins each line below an error. The last such line has the real reason."""
 
 
 class _InstallRun(NamedTuple):
@@ -216,11 +217,13 @@ class TrialInstall:
 
     def _commands(self, extras: Sequence[str]) -> list[tuple[str, ...]]:
         """Return the commands to try, from the one that installs most to the plainest."""
-        task, commands = self.task, self.task.project.install_commands(extras)
+        task = self.task
         if task.project.requirement:
-            commands = [("pip", "install", task.project.requirement)]
+            commands: list[tuple[str, ...]] = [("pip", "install", task.project.requirement)]
         elif is_environment_file(task.project.path):
             commands = [("pip", "install", "-r", _PIP_SECTION)]
+        else:
+            commands = task.project.install_commands(extras)
         is_file_of_pip = task.needs.installer is not Installer.PROJECT_TOOL
         if is_file_of_pip and trial_settings.needs_uv_pip(task, self.node.url):
             commands = [("uv", *command) for command in commands]
@@ -253,7 +256,7 @@ class TrialInstall:
             argv = _command_line(command, environment)
             folder = _copy(self.task, work / "copy")
             if is_environment_file(path := self.task.project.path):
-                # "x" follows no link that the project may have under this name.
+                # The mode "x" follows no link that the project may have under this name.
                 with (folder / _PIP_SECTION).open("x", encoding="utf-8") as file:
                     file.write(files_of(self.task.project, RemoteIncludes()).text(path))
             create = (str(self.python), "-I", "-m", "venv", "--without-pip", str(environment))
@@ -264,7 +267,8 @@ class TrialInstall:
                 trial_settings.bring_settings_of_uv(original, folder, work)
             of_pip = trial_settings.bring_settings_of_pip(environment)
             variables = {**_isolating_variables(environment, caches), **of_pip, **variables}
-            report, fallback = ProxyReport(is_recording=True), "the project is not installed"
+            report = ProxyReport(is_recording=True)
+            fallback = "the project is not installed"
             opening = open_node_session(argv, fallback, variables, report, self.additions)
             with contextlib.chdir(folder), opening as session:
                 if session is None:
@@ -371,19 +375,9 @@ def _copy(task: InstallTask, target: Path) -> Path:
     Paths may lead to other folders of the repository, and versions may come from its tags.
     """
     folder = working_directory(task.project.path).resolve()
-    built = [build.folder for build in task.needs.builds]
-    if task.project.requirement and not built:
+    if task.project.requirement and not task.needs.builds:
         return folder  # Nothing there is built, and so nothing is changed.
-    needed_folders = [ProjectFolder(folder, ProjectFiles()).root.folder, *built]
-    # An archive elsewhere is usually named by its absolute path, which works in a copy too.
-    place = (task.project.place or folder).resolve()
-    archives = [path for path in task.needs.local_archives if path.resolve().is_relative_to(place)]
-    needed_folders += [path.parent for path in (*task.needs.included_files, *archives)]
-    common_root = Path(
-        os.path.commonpath([repository_of(folder, folder), *map(Path.resolve, needed_folders)])
-    )
-    if Path.home().resolve().is_relative_to(common_root):
-        raise UsageError(f"the project would have to be copied with all of {common_root}")
+    common_root = _root_to_copy(task, folder)
     size = 0
 
     def ignored(parent: str, names: list[str]) -> set[str]:
@@ -401,7 +395,7 @@ def _copy(task: InstallTask, target: Path) -> Path:
     def copy_file(source: str, copy: str) -> None:
         nonlocal size
         if Path(source).is_relative_to(common_root / ".git" / "objects"):
-            # git never changes them.
+            # git never changes its objects, so a hard link is as good as a copy.
             with contextlib.suppress(OSError):
                 os.link(source, copy)
                 return
@@ -417,6 +411,20 @@ def _copy(task: InstallTask, target: Path) -> Path:
     copied = target / common_root.name
     shutil.copytree(common_root, copied, symlinks=True, ignore=ignored, copy_function=copy_file)
     return copied / folder.relative_to(common_root)
+
+
+def _root_to_copy(task: InstallTask, folder: Path) -> Path:
+    """Return the folder that has all that an install in `folder` reads. Raises UsageError."""
+    needed = [ProjectFolder(folder, ProjectFiles()).root.folder]
+    needed += [build.folder for build in task.needs.builds]
+    # An archive elsewhere is usually named by its absolute path, which works in a copy too.
+    place = (task.project.place or folder).resolve()
+    archives = [path for path in task.needs.local_archives if path.resolve().is_relative_to(place)]
+    needed += [path.parent for path in (*task.needs.included_files, *archives)]
+    root = Path(os.path.commonpath([repository_of(folder, folder), *map(Path.resolve, needed)]))
+    if Path.home().resolve().is_relative_to(root):
+        raise UsageError(f"the project would have to be copied with all of {root}")
+    return root
 
 
 def _can_be_copied(path: Path) -> bool:
