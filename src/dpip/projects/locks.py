@@ -105,7 +105,7 @@ def why_not_for(path: Path, target: Target) -> tuple[str, str] | None:
     pythons = [str(specifier) for specifier in written if specifier]
     allowed = map(RequiresPython.of_poetry, pythons)
     if pythons and not any(versions.includes(target.python) for versions in allowed):
-        python = target.python
+        python = target.shown_python
         return (
             f"it is locked for Python {' or '.join(pythons)}, and not for {python}",
             f"choose another --python, or allow {python} in the project and lock it again",

@@ -72,6 +72,10 @@ def _best(ranks: Mapping[Tag, int], tags: Iterable[Tag]) -> int | None:
     return best
 
 
+CURRENT_PATCH = ".99"
+"""Stands in for the third number of a current release of Python, which dpip cannot know."""
+
+
 class Target(msgspec.Struct, frozen=True):
     """A single environment. `variables` are the marker variables (PEP 508)."""
 
@@ -83,6 +87,11 @@ class Target(msgspec.Struct, frozen=True):
     def python(self) -> str:
         """The full Python version, such as 3.12.4."""
         return self.variables["python_full_version"]
+
+    @property
+    def shown_python(self) -> str:
+        """The Python version for messages: "3.9" if it stands for any current 3.9."""
+        return self.python.removesuffix(CURRENT_PATCH)
 
     def admits_python(self, requires_python: str) -> bool:
         """Return whether a Requires-Python admits this Python version. Upper bounds are ignored."""

@@ -493,7 +493,7 @@ class Wording:
         request = self.provider.finder.request
         if request.universal:
             return request.pythons
-        return request.target.python
+        return request.target.shown_python
 
     def _has_only_other_hashes(self, name: str) -> bool:
         candidates = self.provider.finder.candidates(name)

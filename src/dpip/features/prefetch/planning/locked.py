@@ -18,7 +18,6 @@ from dpip.features.prefetch.concerns import Concern, ConcernKind, missing
 from dpip.features.prefetch.planning.index_view import order_for_locked
 from dpip.features.prefetch.planning.plan import PackageSet, Plan, PlannedPackage, by_filename
 from dpip.features.prefetch.planning.wheel_pythons import wheel_pythons
-from dpip.features.prefetch.reading.pythons import shown_version
 from dpip.features.prefetch.stored.index import project_for_hash
 from dpip.features.prefetch.stored.offered_packages import IndexOrder
 from dpip.projects.lookup import tool_of
@@ -205,7 +204,7 @@ def _why_no_file(
     view: IndexView, package: LockedPackage, page: ProjectPage, task: InstallTask
 ) -> str:
     """Return why the page of a locked package has no file that an installer would choose."""
-    python = shown_version(task.target.python)
+    python = task.target.shown_python
     if why := view.why_withheld(package.name):
         return f"no such file is offered for Python {python}; {why}"
     index = index_root(package.index)

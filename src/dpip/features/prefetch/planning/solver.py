@@ -26,7 +26,6 @@ from dpip.features.prefetch.planning.requirements import (
     applying,
     git_requirements,
 )
-from dpip.features.prefetch.reading.pythons import without_stand_ins
 from dpip.projects.pip import PIP_RULE
 from dpip.projects.reader import request_without
 from dpip.resolver import Solution, UserRequirement
@@ -152,7 +151,7 @@ class ToolSolver:
             return Concern(ConcernKind.LOGIN_NEEDED, in_one_line(error))
         except DpipError as error:
             reason, needs_build = in_one_line(error), isinstance(error, DirectNeedsBuild)
-        return unsolved(without_stand_ins(reason, request.target), needs_build=needs_build)
+        return unsolved(reason, needs_build=needs_build)
 
     def _conclusion(self, explanation: Explanation) -> str:
         """Return the last line of an explanation, and which index or rule has hidden versions."""

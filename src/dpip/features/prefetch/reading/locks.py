@@ -12,7 +12,6 @@ from dpip.features.prefetch.reading.indexes import with_indexes
 from dpip.features.prefetch.reading.needs import Needs
 from dpip.features.prefetch.reading.pythons import (
     minor_version,
-    without_stand_ins,
 )
 from dpip.features.prefetch.reading.settings import (
     with_builds,
@@ -33,7 +32,7 @@ def needs_of_lock(local: LocalProject, project: UserProject, lock: Lock, target:
     """Return what a lock file needs. Raises DpipError."""
     path, files = project.path, project.files
     if mismatch := why_not_for(path, target):
-        reason, remedy = (without_stand_ins(text, target) for text in mismatch)
+        reason, remedy = mismatch
         concern = missing(reason, remedy)
         # The folders keep the members of its workspace from being resolved by themselves.
         return with_indexes(Needs(Lock((), lock.folders), concerns=(concern,)), project)

@@ -30,7 +30,6 @@ from dpip.client.environments.target_environment import (
     users_path,
 )
 from dpip.features.prefetch.reading.pythons import (
-    CURRENT_PATCH,
     VENV_MARKER,
     VERSION_FILE,
     VERSION_LINE_PATTERN,
@@ -46,7 +45,7 @@ from dpip.projects.files import repository_of
 from dpip.projects.uv import python_preference, root_folder, script_of
 from dpip.projects.without_builds import working_directory
 from dpip.resolver.inputs import PROJECT_FILE
-from dpip.resolver.markers.environment import current_target
+from dpip.resolver.markers.environment import CURRENT_PATCH, current_target
 from dpip.tools import command_line
 from dpip.tools.pip import PIP
 from dpip.tools.uv import UV

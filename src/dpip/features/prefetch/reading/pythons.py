@@ -6,14 +6,11 @@ import os
 import re
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from dpip.base.errors import UsageError
 from dpip.base.packages.python_versions import NamedPython
 from dpip.projects.files import ProjectFiles, repository_of
-
-if TYPE_CHECKING:
-    from dpip.resolver.markers.environment import Target
+from dpip.resolver.markers.environment import CURRENT_PATCH
 
 VENV_MARKER = "pyvenv.cfg"
 """The file that marks a virtual environment."""
@@ -23,8 +20,6 @@ VERSION_LINE_PATTERN = rf"(?m)^[ \t]*(?:c?python[-@]?)?{VERSION_PATTERN}"
 _PLAIN_REQUEST = r"(?:c?python[-@]?)?3(?:\.\d+){0,2}|cpython-3\.\d+\.\d+(?:-\w+){3}"
 _PYENV_NAME = r"(?!c?python)(?:[A-Za-z][\w.-]*)?"
 VERSION_FILE = ".python-version"
-CURRENT_PATCH = ".99"
-"""Stands in for the third number of a current release, which dpip cannot know."""
 
 
 def minor_version(python: str) -> str:
@@ -41,16 +36,6 @@ def whole_version(python: str) -> str:
     if NamedPython.parse(python).patch is None:
         return python + CURRENT_PATCH
     return python
-
-
-def shown_version(python: str) -> str:
-    """Return a `whole_version` as the user knows it: "3.9" for a current 3.9."""
-    return python.removesuffix(CURRENT_PATCH)
-
-
-def without_stand_ins(message: str, target: Target) -> str:
-    """Return a message about a target with its Python as the user knows it."""
-    return message.replace(target.python, shown_version(target.python))
 
 
 def shown_path(path: Path) -> Path:

@@ -35,7 +35,6 @@ from dpip.features.prefetch.reading.pythons import (
     minor_version,
     other_implementation,
     shown_path,
-    shown_version,
     unsupported_request,
     whole_version,
 )
@@ -288,7 +287,7 @@ def _concern_about_python(
         return uncertain(reason, "name it with --python")
     if pythons.is_installed(target.python, project.path, tool):
         return None
-    python = shown_version(target.python)
+    python = target.shown_python
     remedy = f"run `uv python install {python}` while you are connected" if tool is UV else None
     return Concern(ConcernKind.NO_PYTHON, f"Python {python} is not installed", remedy)
 
