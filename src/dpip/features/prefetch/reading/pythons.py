@@ -1,77 +1,28 @@
-"""The versions of Python that a project may be installed with.
-
-dpip's own Python says nothing about that: pipx or uv may have installed dpip with any. One version
-decides the result: that of the environment which the project's tool would keep, or else the one
-that the tool would take. The others are guesses. No program in the project runs to find them.
-"""
+"""Versions of Python: their forms, and what the .python-version of a project asks for."""
 
 from __future__ import annotations
 
 import os
 import re
-import subprocess
-import sys
 from contextlib import suppress
-from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
 
-from packaging.version import Version
-
-from dpip import projects
 from dpip.base.errors import UsageError
-from dpip.base.files.text import text_of
 from dpip.base.packages.python_versions import NamedPython
-from dpip.base.packages.requires_python import RequiresPython
-from dpip.base.system.places import PYTHON, expand_home, uv_configuration, uv_data
-from dpip.base.system.programs import find_program
-from dpip.base.system.venv_file import VENV, venv_in
-from dpip.client.environments.target_environment import (
-    local_version,
-    python_of_first_pip,
-    users_path,
-)
-from dpip.projects.environments import python_search
 from dpip.projects.files import ProjectFiles, repository_of
-from dpip.projects.uv import python_preference, root_folder, script_of
-from dpip.projects.without_builds import working_directory
-from dpip.resolver.inputs import PROJECT_FILE
-from dpip.resolver.markers.environment import current_target
-from dpip.tools import command_line
-from dpip.tools.pip import PIP
-from dpip.tools.uv import UV
+from dpip.resolver.markers.environment import CURRENT_PATCH
 
-if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping, Sequence
-
-    from dpip.resolver.markers.environment import Target
-    from dpip.tools import Tool
-
-ENVIRONMENT = "pyvenv.cfg"
+VENV_MARKER = "pyvenv.cfg"
 """The file that marks a virtual environment."""
-_VERSION = r"(\d\.\d{1,2}(?:\.\d{1,2})?)\b"
-_IN_VERSION_FILE = rf"(?m)^[ \t]*(?:c?python[-@]?)?{_VERSION}"
+VERSION_PATTERN = r"(\d\.\d{1,2}(?:\.\d{1,2})?)\b"
+VERSION_LINE_PATTERN = rf"(?m)^[ \t]*(?:c?python[-@]?)?{VERSION_PATTERN}"
+"""Finds the version in a line of .python-version, or in the name of an installation's folder."""
 _PLAIN_REQUEST = r"(?:c?python[-@]?)?3(?:\.\d+){0,2}|cpython-3\.\d+\.\d+(?:-\w+){3}"
-_NAME = r"(?!c?python)(?:[A-Za-z][\w.-]*)?"
-_VERSION_FILE = ".python-version"
-_CURRENT = ".99"
-"""Stands in for the third number of a current release, which dpip cannot know."""
-_NAMES_WITH_VERSION = tuple(f"python3.{number}" for number in range(6, 30))
-_PRINT_VERSION = "import sys; print('%d.%d.%d' % sys.version_info[:3])"
-_SHEBANG = r"""(?m)^(?:#!|'''exec' ["']?)(/[^\n"']*/python[\d.]*)"""
-"""Finds the Python of an installed script, also in the form that pip and uv use for long paths."""
+_PYENV_NAME = r"(?!c?python)(?:[A-Za-z][\w.-]*)?"
+VERSION_FILE = ".python-version"
 
 
-class Candidate(NamedTuple):
-    """A version of Python, and the place that it comes from, such as ".venv"."""
-
-    version: str
-    place: str
-    is_guess: bool = False
-    """Whether the project's tool would take another version, so that this one decides nothing."""
-
-
-def minor(python: str) -> str:
+def minor_version(python: str) -> str:
     """Return "3.12" for "3.12.4"."""
     return ".".join(python.split(".")[:2])
 
@@ -79,398 +30,35 @@ def minor(python: str) -> str:
 def whole_version(python: str) -> str:
     """Return the version to resolve for: "3.9" means a current 3.9, and "3.9.1" exactly that.
 
-    Hardly any machine has 3.9.0, and packages such as cryptography exclude it.
+    "3.9" is not taken as 3.9.0: hardly any machine has that, and packages such as cryptography
+    exclude it.
     """
     if NamedPython.parse(python).patch is None:
-        return python + _CURRENT
+        return python + CURRENT_PATCH
     return python
 
 
-def without_stand_ins(message: str, target: Target) -> str:
-    """Return a message about a target with its Python as the user knows it."""
-    return message.replace(target.python, target.python.removesuffix(_CURRENT))
-
-
-class Pythons:
-    """The Pythons of this machine. Each is asked for its version at most once."""
-
-    def __init__(self, environ: Mapping[str, str]) -> None:
-        self._environ = environ
-        folders = users_path(environ.get("PATH", os.defpath)).split(os.pathsep)
-        self._path = os.pathsep.join(filter(os.path.isabs, folders))
-        self._programs = {current_target().python: Path(sys.executable)}
-        self._versions: dict[Path, str] = {}
-
-    def candidates(self, path: Path, tool: Tool, *, is_named: bool = False) -> list[Candidate]:
-        """Return the Python with which a tool would install a file, and after it the guesses.
-
-        `is_named`: the user has named this very file, and may install it from the current folder
-        wherever it lies.
-        """
-        if chosen := self.chosen(tool):
-            return [Candidate(chosen, f"{tool.name.upper()}_PYTHON")]
-        allowed = projects.read(path).python
-        if tool is UV:
-            found = self._for_uv(path, allowed)
-        elif tool.project_file:
-            found = self._for_project_tool(path, tool, allowed)
-        else:
-            found = self._for_pip(path, allowed, is_named=is_named)
-        return first_deciding(found or [Candidate(_oldest_of(allowed), "requires-python")])
-
-    def candidates_for_command(self, argv: Sequence[str]) -> list[str]:
-        """Return the versions with which a command may install in the working directory."""
-        command = command_line(argv, Path.cwd(), self._environ)
-        tool = command.tool
-        if tool is UV and not (command.uses_project or self.chosen(UV)):
-            tool = PIP  # Like that, `uv pip` takes the environment that is active or on PATH.
-        return [candidate.version for candidate in self.candidates(Path(PROJECT_FILE), tool)]
-
-    def _for_uv(self, path: Path, allowed: RequiresPython) -> list[Candidate]:
-        named, named_in = in_version_file(path.parent), _VERSION_FILE
-        is_binding = not script_of(path)
-        if not named:
-            pin = uv_configuration("user", self._environ).with_name(_VERSION_FILE)
-            named, named_in, is_binding = _search(pin, _IN_VERSION_FILE), "uv's global pin", False
-        if named and not (is_binding or allowed.includes(whole_version(named))):
-            named = ""
-        # uv ignores an active environment, and replaces one that has another version.
-        for existing in _fitting(self._existing(path, UV), allowed):
-            if named in {"", minor(existing.version)}:
-                return [existing]
-        if named:
-            return [Candidate(named, named_in)]
-        folders, managed = self._places_of_uv(path)
-        on_path = _from("PATH", self._first_in_folders(folders, allowed))
-        own = _fitting(_from("uv's Pythons", managed), allowed)[:1]
-        if python_preference(path.absolute().parent, self._environ) == "system":
-            return on_path + own
-        return own + on_path
-
-    def _places_of_uv(self, path: Path) -> tuple[list[str], list[str]]:
-        """Return the folders of PATH in which uv looks for a Python, and the versions of its own.
-
-        uv builds a project's environment on no other virtual environment, even on an active one.
-        """
-        preference = python_preference(path.absolute().parent, self._environ)
-        if preference == "only-managed":
-            return [], self._managed
-        folders = [
-            folder
-            for folder in self._path.split(os.pathsep)
-            if not os.path.isfile(Path(folder).parent / ENVIRONMENT)  # noqa: PTH113 - no error
-        ]
-        return folders, [] if preference == "only-system" else self._managed
-
-    def _for_project_tool(self, path: Path, tool: Tool, allowed: RequiresPython) -> list[Candidate]:
-        """Return the Pythons for a file of poetry, pdm or pipenv."""
-        if existing := _fitting(self._existing(path, tool), allowed):
-            return existing
-        search = python_search(tool, path.parent, self._active_folder, self._environ)
-        versions = re.findall(f"^{_VERSION}", search.request or "")
-        if requested := _fitting(_from(search.requested_in, versions), allowed):
-            return requested
-        preferred = self._on_path(search.programs, path.parent)
-        if not preferred and search.takes_pyenv:
-            preferred = _from("pyenv", self._of_pyenv[:1])
-        preferred = preferred or self._running(tool)
-        usual = self._on_path(("python3", "python"), path.parent)
-        new = _fitting(preferred or usual, allowed) or self._newest_first(allowed)
-        spare = _fitting(self._in_environments(search.spare_environments), allowed)
-        reused = [kept for kept in spare if new and minor(kept.version) == minor(new[0].version)]
-        if reused:
-            return reused
-        return new + spare + _fitting(usual + self._in_version_file(path.parent), allowed)
-
-    def _for_pip(self, path: Path, allowed: RequiresPython, *, is_named: bool) -> list[Candidate]:
-        existing = self._existing(path, PIP, is_named=is_named)
-        if path.name == PROJECT_FILE:
-            existing = _fitting(existing, allowed)  # pip refuses to install it into the others.
-        # The current folder's environment may have nothing to do with a project found below it.
-        if existing and (self._active_folder or is_named or _nearest_with_environment(path)):
-            return existing
-        # A new environment is made with `python3`. The system's pip often refuses to install.
-        usual = self._on_path(("python3", "python"), path.parent)
-        if of_pip := python_of_first_pip(self._environ):
-            usual += _from("the first pip on PATH", [self._version_of(of_pip)])
-        usual += self._in_version_file(path.parent)
-        return (_fitting(usual, allowed) or self._newest_first(allowed)) + existing
-
-    def _on_path(self, names: Iterable[str], folder: Path) -> list[Candidate]:
-        """Return the Python that the first of some names on PATH starts in a folder, if any."""
-        program = next(filter(None, map(self._which, names)), None)
-        if program is None:
-            return []
-        # A shim of pyenv obeys the folder's .python-version. dpip starts no shim in a project.
-        if Path(program).parent.name == "shims" and (named := self._in_version_file(folder)):
-            return named
-        return _from("PATH", [self._version_of(Path(program))])
-
-    def _in_version_file(self, folder: Path) -> list[Candidate]:
-        """Return the Python in the .python-version of a folder, if the machine has it."""
-        named = in_version_file(folder)
-        return [Candidate(named, _VERSION_FILE)] if named and self.program(named) else []
-
-    def _running(self, tool: Tool) -> list[Candidate]:
-        """Return the Python on which a tool runs, if its script on PATH names that."""
-        script = self._which(tool.name)
-        shebang = re.search(_SHEBANG, text_of(Path(script))) if script else None
-        if shebang is None:
-            return []
-        return _from(f"{tool.name}'s own installation", [self._version_of(Path(shebang[1]))])
-
-    def _newest_first(self, allowed: RequiresPython) -> list[Candidate]:
-        """Return the installed Pythons that a project allows."""
-        versions = sorted(self._installed, key=Version, reverse=True)
-        return _fitting(_from("requires-python", versions), allowed)
-
-    def _existing(self, path: Path, tool: Tool, *, is_named: bool = True) -> list[Candidate]:
-        """Return the Pythons of the environments that a tool tries for a file, in its order."""
-        folder = path.absolute().parent
-        if tool is UV:
-            name = self._environ.get("UV_PROJECT_ENVIRONMENT") or VENV
-            return self._in_environments([root_folder(folder) / name])
-        if tool.project_file:
-            search = python_search(tool, folder, self._active_folder, self._environ)
-            return self._in_environments(search.environments)
-        local = [parent / VENV for parent in _folders_of_installs(path, is_named=is_named)]
-        return self._in_environments(filter(None, [self._active_folder, *local]))
-
-    def _in_environments(self, environments: Iterable[Path]) -> list[Candidate]:
-        """Return the Pythons of those environments that exist and are not broken."""
-        found = []
-        for environment in environments:
-            if environment is self._active_folder:
-                found += _from("the active environment", [self._active])
-            elif os.path.isfile(environment):  # noqa: PTH113 - it raises no error
-                found += _of_program(environment)
-            else:
-                found += _of_environment(environment)
-        return found
-
-    def installed(self) -> set[str]:
-        """Return the minor versions of the Pythons that this machine has."""
-        return set(map(minor, filter(None, [self._first_on_path, *self._installed])))
-
-    def is_installed(self, python: str, path: Path, tool: Tool) -> bool:
-        """Return whether a tool finds the `whole_version` of one of its `candidates`."""
-        existing = [candidate.version for candidate in self._existing(path, tool)]
-        if tool is not UV:
-            return minor(python) in map(minor, existing) or self.program(python) is not None
-        if self.chosen(tool) not in {"", self._environ.get("UV_PYTHON")}:
-            return True  # The variable names a program, which has told its version.
-        # uv takes no other release in the place of a whole version.
-        is_whole = not python.endswith(_CURRENT)
-        wanted = RequiresPython.parse(f"=={python}" if is_whole else f"=={minor(python)}.*")
-        folders, managed = self._places_of_uv(path)
-        if any(wanted.includes(whole_version(version)) for version in (*existing, *managed)):
-            return True
-        return bool(self._first_in_folders(folders, wanted))
-
-    def chosen(self, tool: Tool) -> str | None:
-        """Return the version that a variable such as UV_PYTHON names; "" if it is not set.
-
-        Returns None if its value is neither a version nor a Python that runs.
-        """
-        value = self._environ.get(f"{tool.name.upper()}_PYTHON", "")
-        if not value or re.fullmatch(_VERSION, value):
-            return value
-        program = Path(value if os.sep in value else self._which(value) or "")
-        # A relative path may lead into a project.
-        if not program.is_absolute():
-            return None
-        return self._version_of(program.joinpath(*PYTHON) if program.is_dir() else program) or None
-
-    def program(self, python: str) -> Path | None:
-        """Return a Python of this minor version, if the machine has one."""
-        usual = [self._active, self._first_on_path, *self._programs]
-        versions = usual if minor(python) in map(minor, usual) else self._installed
-        same = (version for version in versions if minor(version) == minor(python))
-        return next((self._programs[version] for version in same), None)
-
-    @cached_property
-    def _active_folder(self) -> Path | None:
-        """The active environment. Tools pass over conda's `base`, which is active all the time."""
-        if folder := self._environ.get("VIRTUAL_ENV"):
-            return Path(folder)
-        folder = self._environ.get("CONDA_PREFIX")
-        if folder and self._environ.get("CONDA_DEFAULT_ENV") != "base":
-            return Path(folder)
-        return None
-
-    @cached_property
-    def _active(self) -> str:
-        folder = self._active_folder
-        return self._version_of(folder.joinpath(*PYTHON)) if folder else ""
-
-    @cached_property
-    def _first_on_path(self) -> str:
-        program = self._which("python3") or self._which("python")
-        return self._version_of(Path(program)) if program else ""
-
-    def _first_in_folders(self, folders: Iterable[str], allowed: RequiresPython) -> list[str]:
-        """Return the allowed versions in the first of some folders that has any.
-
-        uv tries all names in a folder before the next one, so ~/.local/bin/python3.13 wins over
-        /usr/bin/python3. Among names with a version, its order is that of the file system.
-        """
-        for folder in folders:
-            with_version = []
-            with suppress(OSError):
-                names = (entry.name for entry in Path(folder).iterdir())
-                with_version = [name for name in names if name in _NAMES_WITH_VERSION]
-            for usual_names in (("python3", "python"), with_version):
-                if found := list(filter(allowed.includes, self._versions_of(usual_names, folder))):
-                    return found
-        return []
-
-    @cached_property
-    def _managed(self) -> list[str]:
-        """The versions that uv has installed: the newest first, and pre-releases last."""
-        default = uv_data(self._environ) / "python"
-        versions = self._in_folder(Path(self._environ.get("UV_PYTHON_INSTALL_DIR") or default))
-        # The name of a pre-release's folder yields only its minor version.
-        return sorted(versions, key=lambda version: version == minor(version))
-
-    @cached_property
-    def _of_pyenv(self) -> list[str]:
-        return self._in_folder(Path(self._environ.get("PYENV_ROOT") or "~/.pyenv", "versions"))
-
-    @cached_property
-    def _installed(self) -> list[str]:
-        on_path = self._versions_of(_NAMES_WITH_VERSION, self._path)
-        return list(filter(None, (self._active, *self._managed, *on_path, *self._of_pyenv)))
-
-    def _versions_of(self, names: Iterable[str], path: str) -> list[str]:
-        """Return the versions of the programs with these names on a search path, if they run."""
-        programs = filter(None, (find_program(name, path=path) for name in names))
-        return [version for program in programs if (version := self._version_of(Path(program)))]
-
-    def _in_folder(self, parent: Path) -> list[str]:
-        """Return the versions in a folder of uv or pyenv, which has them in its names."""
-        versions, folders = [], []
-        with suppress(OSError):  # after `su`, a variable may name another user's folder
-            folders = list(expand_home(parent).glob("*3.*"))
-        for folder in folders:
-            match = re.match(_IN_VERSION_FILE, folder.name)
-            programs = filter(os.path.isfile, (folder / "bin" / "python3", folder / "python.exe"))
-            if match and (program := next(programs, None)):
-                self._programs.setdefault(match[1], program)
-                versions.append(match[1])
-        return sorted(versions, key=Version, reverse=True)
-
-    def _which(self, name: str) -> str | None:
-        return find_program(name, path=self._path)
-
-    def _version_of(self, program: Path) -> str:
-        """Return the version of a Python; "" if it does not run."""
-        if program not in self._versions:
-            self._versions[program] = ""
-            with suppress(OSError, subprocess.SubprocessError):
-                if program.samefile(sys.executable):
-                    self._versions[program] = current_target().python
-                    return self._versions[program]
-                # What a shim of pyenv starts depends on the folder.
-                printed = subprocess.run(
-                    [program.absolute(), "-ISc", _PRINT_VERSION],
-                    cwd=Path.cwd().anchor,
-                    capture_output=True,
-                    text=True,
-                    check=True,
-                    timeout=60,
-                ).stdout.strip()
-                if re.fullmatch(_VERSION, printed):
-                    self._versions[program] = printed
-                    self._programs.setdefault(printed, program.absolute())
-        return self._versions[program]
-
-
-def _oldest_of(allowed: RequiresPython) -> str:
-    """Return the Python for a `requires-python` that no installed one meets."""
-    has_lower_bound = any(bound.operator != "!=" for bound in allowed.lower_bounds)
-    if not (has_lower_bound and allowed.oldest_and_newest):
-        return current_target().python
-    oldest, _ = allowed.oldest_and_newest
-    return minor(oldest) if allowed.includes(whole_version(minor(oldest))) else oldest
-
-
-def first_deciding(found: Iterable[Candidate]) -> list[Candidate]:
-    """Return the first candidate of each minor version. All but the very first are guesses."""
-    by_minor: dict[str, Candidate] = {}
-    for candidate in found:
-        by_minor.setdefault(minor(candidate.version), candidate._replace(is_guess=bool(by_minor)))
-    return list(by_minor.values())
-
-
-def _from(place: str, versions: Iterable[str]) -> list[Candidate]:
-    """Return a candidate for each version of Python 3. A Python that does not run has none."""
-    return [Candidate(version, place) for version in versions if version.startswith("3.")]
-
-
-def _fitting(found: Iterable[Candidate], allowed: RequiresPython) -> list[Candidate]:
-    return [candidate for candidate in found if allowed.includes(whole_version(candidate.version))]
-
-
-def _of_environment(environment: Path) -> list[Candidate]:
-    """Return the Python of an environment by its files, unless that Python has been removed."""
-    with suppress(ValueError):  # A file of the project may have put a null byte into the path.
-        program = Path(venv_in(environment.parent, environment.name), *PYTHON)
-        if not os.path.exists(program):  # noqa: PTH110 - it raises no error
-            return []
-        version = local_version(environment.parent, environment.name)
-        return _from(str(shown_path(environment)), [version])
-    return []
-
-
-def _of_program(program: Path) -> list[Candidate]:
-    """Return the version of a Python that a project names, without running it."""
-    if not os.path.isfile(program):  # noqa: PTH113 - no error
-        return []
-    if of_environment := _of_environment(program.parent.parent):
-        return of_environment
-    return _from(str(program), re.findall(rf"^python{_VERSION}", program.resolve().name))
-
-
-def _folders_of_installs(path: Path, *, is_named: bool) -> list[Path]:
-    """Return the folders in which `dpip install` may be run for a file, and then takes `./.venv`.
-
-    These are the nearest one above the file that has an environment, and the current one.
-    """
-    nearest = _nearest_with_environment(path)
-    if is_named or path.parent.resolve().is_relative_to(Path.cwd()):
-        return [*nearest, Path.cwd()]
-    # A project that a search has found elsewhere has nothing to do with the current folder.
-    return nearest
-
-
-def _nearest_with_environment(path: Path) -> list[Path]:
-    """Return the nearest folder of a file's project that has a `.venv`, if there is one."""
-    own, current = path.parent.resolve(), Path.cwd()
-    usual = working_directory(path).resolve()
-    top = repository_of(own, current if usual.is_relative_to(current) else usual)
-    above = (folder for folder in (own, *own.parents) if folder.is_relative_to(top))
-    return [folder for folder in above if _of_environment(folder / VENV)][:1]
-
-
 def shown_path(path: Path) -> Path:
-    """Return an absolute path from the current folder, if it is below that."""
+    """Return an absolute path as a relative one, if it is below the current folder."""
     if path.is_relative_to(Path.cwd()):
         return path.relative_to(Path.cwd())
     return path
 
 
-def _search(path: Path, pattern: str) -> str:
+def search_file(path: Path, pattern: str) -> str | None:
+    """Return the first group of a pattern in a file; None if it has no match or is unreadable."""
     with suppress(UsageError):
         if match := re.search(pattern, ProjectFiles().text(path)):
             return match[1]
-    return ""
+    return None
 
 
-def in_version_file(folder: Path, pattern: str = _IN_VERSION_FILE) -> str:
-    """Return the version in the nearest .python-version of a repository."""
-    places = _folders_up_to_repository(folder)
-    versions = (_search(place / _VERSION_FILE, pattern) for place in places)
-    return next(filter(None, versions), "")
+def in_version_file(folder: Path, pattern: str = VERSION_LINE_PATTERN) -> str | None:
+    """Return the version in the nearest .python-version of a repository, if there is one."""
+    for parent in _folders_up_to_repository(folder):
+        if version := search_file(parent / VERSION_FILE, pattern):
+            return version
+    return None
 
 
 def _folders_up_to_repository(folder: Path) -> list[Path]:
@@ -479,8 +67,8 @@ def _folders_up_to_repository(folder: Path) -> list[Path]:
     return [place for place in (folder, *folder.parents) if place.is_relative_to(top)]
 
 
-def other_implementation(folder: Path) -> str:
-    """Return a name such as "pypy" if a project's .python-version begins with that; else ""."""
+def other_implementation(folder: Path) -> str | None:
+    """Return a name such as "pypy" if a project's .python-version begins with one."""
     return in_version_file(folder, r"\A(?:#.*\n|\s)*(pypy|graalpy|pyodide)")
 
 
@@ -490,7 +78,7 @@ def unsupported_request(folder: Path) -> str | None:
     uv takes plain versions as they are, and passes over the names of pyenv's environments.
     """
     for place in _folders_up_to_repository(folder):
-        path = place / _VERSION_FILE
+        path = place / VERSION_FILE
         # The file may have come with a clone, and be a link to a secret or to a device.
         if not (ProjectFiles(confines_includes=True).may_read(path) and os.path.isfile(path)):  # noqa: PTH113
             continue
@@ -502,6 +90,6 @@ def unsupported_request(folder: Path) -> str | None:
             continue
         lines = (line.strip() for line in text.splitlines())
         request = next((line for line in lines if line and not line.startswith("#")), "")
-        is_understood = re.fullmatch(_PLAIN_REQUEST, request) or re.fullmatch(_NAME, request)
+        is_understood = re.fullmatch(_PLAIN_REQUEST, request) or re.fullmatch(_PYENV_NAME, request)
         return None if is_understood else ascii(request[:40])
     return None
