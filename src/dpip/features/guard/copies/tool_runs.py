@@ -31,8 +31,9 @@ from dpip.ipc.admin import AdminCommand, AdminQuery, RepeatableCommand
 from dpip.store.state.rules_in_force import RulesInForce
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
+    from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 
+    from dpip.client.node.link import NodeLink
     from dpip.client.run.tool_additions import ToolRun
     from dpip.features.guard.answers import InstallWarnings, NoticeJson
     from dpip.settings import Settings
@@ -59,7 +60,8 @@ def guarded_run(run: ToolRun) -> Iterator[None]:
             checked = checked_run.CheckedRun(run.command, caches)
             checked.prepare(admin)
             stack.enter_context(pip_cache.empty_cache_if_blocked(run, admin))
-        stack.enter_context(_allowing_locked_files(run))
+        read_hashes = partial(hashes_in_files, run.command)
+        stack.enter_context(allowing_locked_files(run.link, run.settings, read_hashes))
         yield
     # Caches and environments are recorded even without rules. If the user adds a block later, the
     # node can then clean the caches before uv runs again, perhaps without dpip.
@@ -139,24 +141,26 @@ def _warning_lines(warnings: Sequence[NoticeJson]) -> Iterator[str]:
 
 
 @contextlib.contextmanager
-def _allowing_locked_files(run: ToolRun) -> Iterator[None]:
+def allowing_locked_files(
+    link: NodeLink, settings: Settings, read_hashes: Callable[[], Collection[str]]
+) -> Iterator[None]:
     """Exempt the files whose hashes a command has locked from the cooldown, while it runs."""
 
     def allow(locked: Iterable[str]) -> None:
-        run.link.admin.post(SET_LOCKED_HASHES, pid=os.getpid(), hashes=list(locked))
+        link.admin.post(SET_LOCKED_HASHES, pid=os.getpid(), hashes=list(locked))
 
     # A team's server or database may set a cooldown that the local settings do not show.
-    may_have_cooldown = run.settings.cooldown or run.settings.team or run.settings.database_url
-    hashes = hashes_in_files(run.command) if may_have_cooldown else None
+    may_have_cooldown = settings.cooldown or settings.team or settings.database_url
+    hashes = read_hashes() if may_have_cooldown else None
     if hashes:
         # A node that is restarted during the run has forgotten the hashes, and is told again.
-        run.link.on_restart = partial(allow, hashes)
+        link.on_restart = partial(allow, hashes)
         allow(hashes)
     try:
         yield
     finally:
         if hashes:
             # An empty list ends the exemption.
-            run.link.on_restart = lambda: None
+            link.on_restart = lambda: None
             with contextlib.suppress(DpipError):
                 allow(())
