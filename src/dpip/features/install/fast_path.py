@@ -340,7 +340,7 @@ class _Job:
         ):
             requirements = [*self._wanted.named, *self._add_direct(built)]
             request = self._pip_request(requirements, fetcher.sources)
-            # Start unpacking any wheel that is at hand while resolving; most will be installed.
+            # Start unpacking any wheel that is downloaded while resolving; most will be installed.
             preparation.start_early({required.requirement.name for required in requirements})
             fetcher.download_locked(request, preparation.is_prepared)
             choices = self._choose(fetcher, request)

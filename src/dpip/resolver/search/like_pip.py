@@ -107,8 +107,6 @@ class PipSearch:
         self._request = request
         self._facts = facts
         self.built: dict[CandidateFile, Dependencies] = {}
-        self.probable: list[CandidateFile] = []
-        """The files that the search has found fit so far. The caller may empty this list."""
         self._positions = defaultdict[str, list[int]](list)
         """Where each project stands among the user's requirements."""
         for position, given in enumerate(request.requirements):
@@ -211,7 +209,6 @@ class PipSearch:
                     self._open[project.name] = project
                     return FactRequest()
                 self._accepted.add(file)
-                self.probable.append(file)
             self._follow(project, record)
         return FactRequest(tuple(pages), tuple(files))
 

@@ -8,7 +8,6 @@ import os
 import shutil
 import subprocess
 import threading
-import venv
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -21,7 +20,7 @@ from tests.features.install.projects import FILES, with_modes
 from tests.features.install.sides import Sides, Twins, mounted
 from tests.lib import programs
 from tests.lib.fixture_index import FixtureIndex, IndexHandler
-from tests.lib.nodes import dpip, dpip_process, node
+from tests.lib.nodes import dpip, node
 from tests.lib.stand_ins import raising, recorded_calls
 from tests.lib.waiting import PATIENCE, until
 from tests.lib.wheels import noise, wheel
@@ -543,36 +542,24 @@ def test_the_node_treats_a_reused_wheel_as_a_download(
 
 
 @contextlib.contextmanager
-def answered_after(path: str, step: Callable[[], object]) -> Iterator[None]:
-    """Let the index take a step before it answers a path."""
-    answer = IndexHandler.do_GET
-
-    def answer_late(handler: IndexHandler) -> None:
-        if handler.path.endswith(path):
-            step()
-        answer(handler)
-
-    with patch.object(IndexHandler, "do_GET", answer_late):
-        yield
-
-
-@contextlib.contextmanager
-def held_back(path: str, then: Callable[[], object] = lambda: None) -> Iterator[None]:
-    """Let the index answer a path only after some wheel has got its bytecode, and after `then`."""
+def held_back(filename: str, then: Callable[[], object] = lambda: None) -> Iterator[None]:
+    """Let the index send a file only after another wheel has been compiled, and after `then`."""
     compiled, in_time = threading.Event(), []
-    compile_ = Compiler.bytecode
+    compile_, answer = Compiler.bytecode, IndexHandler.do_GET
 
     def compile_and_tell(*arguments: Any) -> Iterator[tuple[str, bytes]]:
         yield from compile_(*arguments)
         compiled.set()
 
-    def wait_for_bytecode() -> None:
-        in_time.append(compiled.wait(PATIENCE))
-        then()
+    def answer_late(handler: IndexHandler) -> None:
+        if handler.path.endswith(filename):
+            in_time.append(compiled.wait(PATIENCE))
+            then()
+        answer(handler)
 
     with (
         patch.object(Compiler, "bytecode", compile_and_tell),
-        answered_after(path, wait_for_bytecode),
+        patch.object(IndexHandler, "do_GET", answer_late),
     ):
         yield
     assert set(in_time) == {True}
@@ -588,46 +575,6 @@ def test_a_wheel_is_compiled_while_another_one_is_still_to_come(
     wanted = ["-r", lock] if source == "lock" else ["lamp", "bulb"]
     with environment(tmp_path, index, "copy") as sides, held_back(LAMP.filename):
         assert not sides.compare("install", *wanted).fallback_to_pip
-
-
-def test_a_prepared_wheel_is_staged_while_a_page_is_still_to_come(
-    tmp_path: Path, index: FixtureIndex
-) -> None:
-    def check_that_nothing_is_placed() -> None:
-        placed.extend(sides.site.glob("bulb*"))
-
-    placed: list[Path] = []
-    with environment(tmp_path, index, "copy") as sides:
-        install(sides, "bulb")
-        sides.reset()
-        with held_back("/lamp/", then=check_that_nothing_is_placed):
-            ours = sides.by_dpip("install", "bulb", "lamp")
-        assert (placed, sides.reused) == ([], 1)
-        sides.reset()
-        assert ours.files == sides.by_pip("install", "bulb", "lamp").files
-
-
-def test_a_prepared_wheel_that_is_blocked_after_it_was_staged_is_not_installed(
-    tmp_path: Path, index: FixtureIndex, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def block_bulb() -> None:
-        if blocks:
-            return  # pip has taken over, and asks again.
-        until(lambda: list(tmp_path.glob(f"venv/{STAGING_FOLDER}/*/lib/*/*/bulb-*/INSTALLER")))
-        blocks.append(dpip_process("block", "bulb==1.0", "--why", "steals"))
-
-    blocks = []
-    monkeypatch.delenv("PIP_NO_CACHE_DIR", raising=False)
-    with node(Path(os.environ["DPIP_HOME"]), "--index-url", index.url):
-        Installs(tmp_path, index).without_pip("bulb")
-        venv.create(tmp_path / "venv", symlinks=True, clear=True)
-        with answered_after("/lamp/", block_bulb):
-            done = dpip(
-                "install", "bulb", "lamp", "-i", index.url, VIRTUAL_ENV=str(tmp_path / "venv")
-            )
-    assert blocks[0].returncode == 0
-    assert (done.returncode, "steals" in done.stderr) == (1, True)
-    assert not list(tmp_path.glob("venv/lib/*/site-packages/bulb*"))
 
 
 def test_nothing_is_installed_if_the_last_wheel_is_wrong(

@@ -6,8 +6,8 @@
 2. `choose` runs the resolver, and fetches the index pages and metadata that it asks for.
 3. `fetch_each` gets the chosen files, with `download`, or `node_would_serve` if they are cached.
 
-Steps 1 and 2 meet wheels before it is known that they will be chosen, and download some of them.
-Each such *early wheel* is passed to `on_early_wheel`, so that an install can begin to unpack it.
+Steps 1 and 2 may download whole wheels before it is known that they will be chosen. Each such
+*early wheel* is passed to `on_early_wheel`, so that an install can begin to unpack it at once.
 
 Requests go through the node. They have pip's indexes, credentials and User-Agent, so the node
 applies the same rules and returns the same pages as it would for pip.
@@ -189,11 +189,8 @@ class PipFetcher:
         self._options = options
         self.chosen_folder = folder / "files-chosen"
         """The folder into which `download` puts files."""
-        self.on_early_wheel: Callable[[CandidateFile, Path | None], object] = lambda *_: None
-        """Called, in any thread, with each wheel that may be chosen, before `choose` returns.
-
-        The path is that of the verified download, or None if the wheel has only been found fit.
-        """
+        self.on_early_wheel: Callable[[CandidateFile, Path], object] = lambda _file, _path: None
+        """Called, in any thread, with each verified wheel that arrives before `choose` returns."""
         self._on_download_progress: Callable[[str, int, int, str], None] = lambda *_: None
         """`_in_parallel` sets this to `CombinedProgress.advance` of its progress line."""
         indexes = options.indexes(pip.default_index)
@@ -303,10 +300,6 @@ class PipFetcher:
         if not (isinstance(result, FactRequest) and result.projects):
             # pip may have a login that dpip lacks. After LoginNeeded, it does the job itself.
             self._resolver.indexes.require_proofs()
-        for file in search.probable:
-            if file.kind == "wheel":
-                self.on_early_wheel(file, None)
-        search.probable.clear()
         return result
 
     @contextmanager

@@ -7,9 +7,8 @@ files, scripts and bytecode exactly as they will be installed. When all trees ar
 `fast_path.py` drives a `Preparation` in three steps:
 
 1. `start_early`, before versions are chosen. Some wheels are downloaded during the resolution, for
-   their metadata or from a lock file, and others are in the cache. Their *early trees* are begun at
-   once, on the guess that these wheels will be chosen. That skips no check: a tree is used only
-   after step 2.
+   their metadata or from a lock file. Their *early trees* are begun at once, on the guess that
+   these wheels will be chosen.
 2. `fetch` for each chosen wheel of an index, and `add` for each wheel that pip has built. An early
    tree is used if the guess was right. Otherwise a new tree is begun.
 3. `finish` waits for the trees.
@@ -25,7 +24,6 @@ import os
 import shutil
 import threading
 from contextlib import suppress
-from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, Self
 
 from dpip.base.system.files import NO_SPACE
@@ -43,6 +41,7 @@ from dpip.store.archives.prepared_wheel import FilesChanged
 if TYPE_CHECKING:
     from collections.abc import Container, Mapping, Sequence
     from concurrent.futures import Future
+    from pathlib import Path
 
     from dpip.features.install.choosing.distributions import PackageMetadata
     from dpip.features.install.choosing.fetching import PipFetcher
@@ -133,18 +132,15 @@ class Preparation:
         return self._reuse.find(file) is not None
 
     def start_early(self, requested: Container[str]) -> None:
-        """From now on, begin a tree for each wheel that is at hand while versions are being chosen.
+        """From now on, begin a tree for each wheel that arrives while versions are being chosen.
 
-        That is one that the cache has prepared, or one that arrives then, as most do with a lock
-        file, or with an index without metadata files (PEP 658).
+        With a lock file, or an index without metadata files (PEP 658), most wheels arrive then.
         `requested` has the projects that the user has named, which get a REQUESTED file. An error
         in an early tree is raised only if its wheel is chosen.
         """
 
-        def write_early_tree(
-            name: str, file: CandidateFile, source: Path | PackageMetadata
-        ) -> Path:
-            package = self._read_metadata(file, source) if isinstance(source, Path) else source
+        def write_early_tree(name: str, file: CandidateFile, path: Path) -> Path:
+            package = self._read_metadata(file, path)
             wheel = NewWheel(package, name in requested, file, self._reuse.find(file))
             if package.has_headers:
                 # The folder for C headers is not known before `finish`, so this early tree is
@@ -153,10 +149,7 @@ class Preparation:
                 raise FallbackToPip(f"{name} has headers")
             return self._write_tree(wheel, _layout(package, [name], self._destination.scheme))
 
-        def on_early_wheel(file: CandidateFile, path: Path | None) -> None:
-            source = path or self._prepared_metadata(file)
-            if source is None:
-                return
+        def on_early_wheel(file: CandidateFile, path: Path) -> None:
             name = project_from_filename(file.filename) or ""
             # The resolver downloads ahead, so a wheel may arrive after the workers were closed.
             # Starting a task then raises RuntimeError.
@@ -164,14 +157,15 @@ class Preparation:
                 # Only a project's first wheel gets an early tree. The resolver reads the best
                 # version first, and nearly always keeps it.
                 if name not in self._early_trees and name not in self._chosen_wheels:
-                    tree = self._workers.start(write_early_tree, name, file, source)
+                    tree = self._workers.start(write_early_tree, name, file, path)
                     self._early_trees[name] = _EarlyTree(file.sha256, name in requested, tree)
 
         self._fetcher.on_early_wheel = on_early_wheel
 
     def fetch(self, choice: PipChoice, file: CandidateFile) -> PackageMetadata:
         """Get a chosen wheel, begin its tree, and return its metadata. Any thread may call this."""
-        package = self._prepared_metadata(file)
+        prepared = self._reuse.find(file)
+        package = read_prepared(prepared) if prepared else None
         # Skip the download only if the cached metadata equals what the resolver has seen, and the
         # node confirms that the file has not been blocked since. Otherwise download it, so that
         # any problem is reported as it would be without the cache.
@@ -181,7 +175,7 @@ class Preparation:
             or not self._fetcher.node_would_serve(file)
         ):
             package = self._read_metadata(file, self._fetcher.download(choice, file))
-        self.add(NewWheel(package, bool(choice.by_user), file, self._reuse.find(file)))
+        self.add(NewWheel(package, bool(choice.by_user), file, prepared))
         return package
 
     def add(self, wheel: NewWheel) -> None:
@@ -198,11 +192,6 @@ class Preparation:
             self._trees[name] = early.tree
         else:
             self._start_tree(wheel, [name])
-
-    def _prepared_metadata(self, file: CandidateFile) -> PackageMetadata | None:
-        """Return the metadata that the cache has with the prepared wheel of a file."""
-        prepared = self._reuse.find(file)
-        return read_prepared(prepared) if prepared else None
 
     def _read_metadata(self, file: CandidateFile, path: Path) -> PackageMetadata:
         """Check a downloaded wheel, once for each file, and return its metadata."""
