@@ -20,7 +20,7 @@ from tests.servers.postgres import PASSWORD, Postgres, sql
 from tests.servers.teams import ACME, ALONE, BAD_LAMP, LAMP, PostgresTeam, download, get, versions
 
 from dpip.archives import RemoteStoreError
-from dpip.store.bucket import BucketArchives
+from dpip.store.bucket import BucketObjects
 
 pytestmark = pytest.mark.process
 NEWER = wheel("acme", "1.1")
@@ -186,14 +186,14 @@ def test_requests_that_wait_for_the_bucket_delay_no_page(team: PostgresTeam) -> 
     one, two = team.start("one"), team.start("two")
     secret = team.publish(one)
     waiting, is_back = [], threading.Event()
-    before_each_request = BucketArchives._errors
+    before_each_request = BucketObjects.errors
 
-    def hang(bucket: BucketArchives, **options: bool) -> Any:
+    def hang(bucket: BucketObjects, **options: bool) -> Any:
         waiting.append(bucket)
         is_back.wait()
         return before_each_request(bucket, **options)
 
-    with patch.object(BucketArchives, "_errors", hang), ThreadPoolExecutor(24) as clients:
+    with patch.object(BucketObjects, "errors", hang), ThreadPoolExecutor(24) as clients:
         try:
             downloads = [clients.submit(download, server, ACME) for server in (one, two) * 8]
             uploads = [clients.submit(upload, one, secret, NEWER) for _ in range(4)]
@@ -219,15 +219,15 @@ def test_a_new_connection_to_a_database_that_hangs_has_the_short_limit_too(
 
 def test_a_bucket_that_hangs_is_noticed_after_one_time_out(team: PostgresTeam) -> None:
     server = team.start("one")
-    prefixes: set[BucketArchives] = set()
+    prefixes: set[BucketObjects] = set()
 
-    def time_out(prefix: BucketArchives) -> None:
+    def time_out(prefix: BucketObjects) -> None:
         # Not a barrier: the server may check one of the two again, for another reason.
         prefixes.add(prefix)
         until(lambda: len(prefixes) >= 2)
         raise RemoteStoreError(0, "timed out")
 
-    with patch.object(BucketArchives, "check", time_out):
+    with patch.object(BucketObjects, "check", time_out):
         server.run_tasks("check of the bucket")
     assert b"dpip_bucket_up 0.0" in get(server, "/metrics")[1]
 
@@ -236,5 +236,5 @@ def test_without_the_bucket_the_metadata_of_an_upload_gets_503_too(team: Postgre
     """pip asks for it first, and nginx tries another server only after this status."""
     server = team.start("one")
     team.publish(server)
-    with patch.object(BucketArchives, "_errors", raising(RemoteStoreError(0, "timed out"))):
+    with patch.object(BucketObjects, "errors", raising(RemoteStoreError(0, "timed out"))):
         assert get(server, f"/files/{ACME.sha256}/{ACME.filename}.metadata")[0] == 503

@@ -74,7 +74,7 @@ def test_leaves_of_an_archive_share_requests(
         archives = Archives(store, files)
         by_members = archives.member_cid(archives.add(put(files, content).sha256))
         cids = [extent.cid for extent in unixfs.extents(store, by_members)]
-        with recorded_calls(type(files._bucket), "get") as requests:
+        with recorded_calls(type(files.objects), "get") as requests:
             assert b"".join(map(leaves.ArchiveBlockstore(archives).get, cids)) == content
     assert 0 < len(requests) < 10 < len(cids)
 

@@ -24,7 +24,8 @@ from dpip.store.state.tables import OnServers, on_servers
 def as_single_server(home: Home, copy_of_state: Path) -> dict[Path, bytes]:
     """Make a copy of a cached state stand alone, and return the files that go with it.
 
-    Those are by their path in a home. Raises sqlite3.Error and the errors of `State`.
+    The result maps each file's path, relative to a home, to its bytes. Raises sqlite3.Error and the
+    errors of `State`.
     """
     with closing(sqlite3.connect(copy_of_state)) as copy, copy:
         copy.execute("DELETE FROM cached_database")

@@ -54,71 +54,66 @@ class TeamBucket(BucketArchives):
 
     def team_id(self) -> str | None:
         """Return the team that uses this prefix; None if none does, or the bucket is missing."""
-        with suppress(FileNotFoundError), self._errors():
-            return bytes(self._bucket.get(_TEAM).bytes()).decode(errors="replace")
+        with suppress(FileNotFoundError), self.objects.errors():
+            return bytes(self.objects.get(_TEAM).bytes()).decode(errors="replace")
         return None
 
     def set_team_id(self, team_id: str) -> None:
         """Record which team uses this prefix."""
-        with self._errors(may_be_missing=False):
-            self._bucket.put(_TEAM, team_id.encode())
+        self.objects.put(_TEAM, team_id.encode())
 
     def claim(self, sha256: str, owner: str) -> None:
         """Keep others that use the bucket from deleting a file."""
-        with self._errors(may_be_missing=False):
-            self._bucket.put(f"{sha256}/homes/{owner}", b"")
+        self.objects.claim(sha256, owner)
 
     def drop_claim(self, sha256: str, owner: str) -> None:
         """Take back a claim, and leave the file."""
-        with self._errors(may_be_missing=False):
-            self._delete_object(f"{sha256}/homes/{owner}")
+        self.objects.drop_claim(sha256, owner)
 
     def store(self, source: Path, sha256: str, filename: str, owner: str) -> None:
         """Upload a verified file, which stays where it is."""
         check_names(sha256, filename)
         self.claim(sha256, owner)
-        self._send(source, sha256, filename)
+        self.send(source, sha256, filename)
 
     def look_up(self, sha256: str, filename: str) -> bool:
         """Return whether the bucket has a file. If so, `find` knows it from now on."""
         if (head := self._head(sha256)) is None:
             return False
-        if self._entry(sha256) is None:
+        if self.listed.entry(sha256) is None:
             # No object has this ETag, so it is hashed before it is first read.
             entry = ListEntry(filename, head["size"], time.time(), etag=UNVERIFIED)
-            self._add_entry(sha256, entry)
+            self.listed.add(sha256, entry)
         return True
 
     def hashes(self) -> Iterator[str]:
         """Yield the SHA-256 of each file in the bucket, whether or not `find` knows it."""
-        with self._errors(may_be_missing=False):
-            for objects in self._bucket.list(chunk_size=1000):
-                paths = (each["path"].partition("/") for each in objects)
-                yield from (sha256 for sha256, _, name in paths if name == "archive")
+        for found in self.objects.listing():
+            sha256, _, name = found["path"].partition("/")
+            if name == "archive":
+                yield sha256
 
     def _head(self, sha256: str) -> ObjectMeta | None:
         """Return the size and the ETag of an archive; None if the bucket lacks it."""
         try:
-            with self._errors():
-                return self._bucket.head(f"{sha256}/archive")
+            return self.objects.head(f"{sha256}/archive")
         except FileNotFoundError:
             self.check()  # The whole bucket may be missing.
             return None
 
     def is_listed_for_any_url(self, sha256: str) -> bool:
         """Return whether this home has seen a file in this bucket, or in one that it had before."""
-        return any(self._list.parent.glob(f"*/{sha256[:2]}/{sha256}"))
+        return any(self.listed.folder.parent.glob(f"*/{sha256[:2]}/{sha256}"))
 
     def remove(self, sha256: str, owner: str) -> None:
         """Delete a file now, unless somebody else claims it too."""
-        with self._errors(may_be_missing=False):
-            # If this home was a single server before, it still has a claim of its own.
-            self._delete_object(f"{sha256}/homes/{self._home_id}")
-            self._give_up(sha256, owner)
-        self._entry_path(sha256).unlink(missing_ok=True)
-        self._local.delete(sha256)
+        # If this home was a single server before, it still has a claim of its own.
+        self.objects.drop_claim(sha256, self.listed.home_id)
+        self.objects.give_up(sha256, owner)
+        self.listed.forget(sha256)
+        self.local.delete(sha256)
 
-    def _claim(self, sha256: str) -> None:
+    def claim_for_home(self, sha256: str) -> None:
         """Make no claim for this home, which would outlast it."""
 
     def catch_up(self, stop: Callable[[], bool]) -> None:
@@ -135,55 +130,53 @@ class PinnedObjects(TeamBucket):
     def add(self, source: Path, sha256: str, filename: str) -> None:
         """Upload a verified archive, which stays where it is."""
         check_names(sha256, filename)
-        self._send(source, sha256, filename)
+        self.send(source, sha256, filename)
 
     def is_intact(self, sha256: str, filename: str, size: int) -> bool:
         """Return whether the bucket has an archive. It is hashed only if its ETag is a new one."""
         if (head := self._head(sha256)) is None:
             return False
-        entry = self._entry(sha256)
+        entry = self.listed.entry(sha256)
         if entry is not None and entry.etag == head["e_tag"]:
             return True
         try:
-            entry = self._verify(sha256, filename, size)
+            entry = self.verify(sha256, filename, size)
         except FileNotFoundError:
             return False
-        self._add_entry(sha256, entry)
+        self.listed.add(sha256, entry)
         return True
 
     def add_blocks(self, source: Path, sha256: str) -> None:
         """Upload a CAR file. It is no archive of this home, so `find` does not know it."""
-        with self._errors(may_be_missing=False):
-            self._uploads.put(f"{sha256}/archive", source, max_concurrency=4)
+        self.objects.upload(f"{sha256}/archive", source)
 
     def has_blocks(self, sha256: str) -> bool:
         """Return whether the bucket has a CAR file of `add_blocks`."""
-        with self._errors(may_be_missing=False):
-            return bool(self._bucket.list(sha256).collect())
+        return self.objects.has_any(sha256)
 
     def open_blocks(self, sha256: str, size: int) -> BinaryIO:
         """Open a CAR file of `add_blocks`. Its reader has to verify each block."""
 
         def read(start: int, stop: int) -> Iterator[bytes]:
-            with self._errors():
-                response = self._bucket.get(f"{sha256}/archive", options={"range": (start, stop)})
+            with self.objects.errors():
+                response = self.objects.get(f"{sha256}/archive", (start, stop))
                 yield from map(bytes, response.stream(PIECE))
 
         return io.BufferedReader(RangeReader(read, size))
 
     def forget(self, sha256: str) -> None:
         """Take an archive off the list of this home, and leave its object."""
-        self._entry_path(sha256).unlink(missing_ok=True)
+        self.listed.forget(sha256)
 
     def remove_unused(self, used: Container[str], before: float) -> int:
         """Delete the other objects that were written before a time (epoch); return their bytes."""
         freed = 0
-        with self._errors(may_be_missing=False):
-            for each in self._bucket.list().collect():
-                is_old = each["last_modified"].timestamp() < before
-                if is_old and each["path"].partition("/")[0] not in used:
-                    freed += each["size"]
-                    self._delete_object(each["path"])
+        # The whole listing comes first, so that no deletion disturbs it.
+        for found in list(self.objects.listing()):
+            is_old = found["last_modified"].timestamp() < before
+            if is_old and found["path"].partition("/")[0] not in used:
+                freed += found["size"]
+                self.objects.delete(found["path"])
         return freed
 
 
