@@ -51,7 +51,7 @@ def test_json_fields_are_unchanged() -> None:
     file = CandidateFile(**given)
     pin = Pin(
         "a", "1", file, (file,), Dependencies("a", "1", requires_python=">=3.9"), file,
-        extras=("fast",), requires=("b",), wanted_by=("c",),
+        extras=("fast",), requires=("b",), required_by=frozenset("c"),
         marker="os_name == 'nt'", url=file.url, editable=True,
     )  # fmt: skip
     solution = Solution((pin,), environments=(pin.marker,))

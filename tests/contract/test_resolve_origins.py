@@ -1,4 +1,4 @@
-"""Scripts read the origins of a requirement in the output of `dpip resolve`, so their text stays."""
+"""Scripts read the origins of requirements in the output of `dpip resolve`, so their text stays."""
 
 import json
 

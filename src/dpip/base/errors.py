@@ -50,6 +50,8 @@ class DpipError(Exception):
     has_public_urls: ClassVar[bool] = False
     # What follows the message in the reason phrase of HTTP, because installers show no `hint`.
     short_hint: ClassVar[str | None] = None
+    # Whether the hint knows of no particular cause, so that a caller may give better advice.
+    has_general_hint = False
 
     def __init__(
         self,
@@ -64,7 +66,9 @@ class DpipError(Exception):
         self.message = hide_secrets(message)
         super().__init__(self.message)
         self.retry_after = retry_after
-        self.hint = self.default_hint if hint is None else hide_secrets(hint)
+        self.hint = self.default_hint
+        if hint is not None:
+            self.hint, self.has_general_hint = hide_secrets(hint), False
         self.context = context
         self.headers: dict[str, str] = {}
 
@@ -80,7 +84,7 @@ class DpipError(Exception):
     def with_hint(self, hint: str) -> Self:
         """Return a copy of this error that gives other advice."""
         copy = self.with_headers({})
-        copy.hint = hide_secrets(hint)
+        copy.hint, copy.has_general_hint = hide_secrets(hint), False
         return copy
 
     def renamed(self, old: str, new: str) -> Self:

@@ -323,15 +323,17 @@ class _LocalPackages:
             limit = entry.requirement
             if limit.url and limit.name == name and self._applies(limit.marker):
                 return PackageSource(
-                    name, entry.origin, limit.url, written=entry.written, marker=limit.marker
+                    name, str(entry.origin), limit.url, written=entry.written, marker=limit.marker
                 )
         if given.requirement.url:
-            return PackageSource(name, given.origin, given.requirement.url, written=given.written)
+            return PackageSource(
+                name, str(given.origin), given.requirement.url, written=given.written
+            )
         for source in sources_of(name, inputs.sources):
             if self._applies(source.marker):
                 return source
         if name in self.urls:
-            return PackageSource(name, given.origin, self.urls[name])
+            return PackageSource(name, str(given.origin), self.urls[name])
         return None
 
     def _follow(self, url: str, written: str, given: UserRequirement) -> None:
@@ -370,7 +372,9 @@ class _LocalPackages:
             return None
         names = filter(None, (wheel_name(wheel.name) for _, wheel in fitting))
         marker = algebra.text(algebra.any_of(map(wheel_tags.platforms, names)))
-        return PackageSource(wanted.name, given.origin, file_url(max(fitting)[1]), marker=marker)
+        return PackageSource(
+            wanted.name, str(given.origin), file_url(max(fitting)[1]), marker=marker
+        )
 
     def _add_wheel(self, path: Path, given: UserRequirement) -> None:
         record = records.from_text(wheel_metadata(path, path.name), path.name)

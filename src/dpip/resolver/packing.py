@@ -14,6 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from dpip.resolver.metadata.remote_zip import RangeMode, RemoteFile
+from dpip.resolver.search.result import InstallerWarning
 from dpip.resolver.search.scope import VOLATILE, PythonVersion, SolutionScope, dotted
 
 if TYPE_CHECKING:
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
 
 __all__ = [
     "VOLATILE",
+    "InstallerWarning",
     "PythonVersion",
     "RemoteWheels",
     "SolutionScope",

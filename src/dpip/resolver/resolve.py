@@ -420,8 +420,9 @@ class DependencyReaders:
             self._resolver.unmet_build_requirements += solution.explanation.projects()
             reason = solution.explanation.cause[:MAX_REASON]
             raise BuildFailed(f"{where}: its build requirements cannot be met: {reason}")
-        warnings = [f"in the build of {where}: {each}" for each in solution.warnings]
-        self._resolver.build_warnings += warnings
+        for warning in solution.warnings:
+            kind = type(warning)  # An InstallerWarning stays one.
+            self._resolver.build_warnings.append(kind(f"in the build of {where}: {warning}"))
         return [self._resolver.wheel(pin, inner) for pin in solution.pins]
 
 

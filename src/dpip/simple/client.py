@@ -113,6 +113,8 @@ class Fetched:
     """What to send with the next conditional request for this page."""
     left_out: Mapping[str, str] = field(default_factory=dict)
     stale: bool = False
+    conflicts: Mapping[str, str] = field(default_factory=dict, kw_only=True)
+    """The part of `left_out` for which two sources of the page give different hashes."""
     is_outage: bool = field(default=False, kw_only=True)
     """The index cannot be reached, so the page may list files that cannot be downloaded."""
     is_closed: bool = field(default=False, kw_only=True)
@@ -316,7 +318,7 @@ class IndexClient:
             if response.status != 200:
                 error = _status_error(response.status, _headers(response), self._root)
                 if response.status in NOT_FOUND:
-                    error.hint = f"check that URL; {LOGIN_HINT}"
+                    raise error.with_hint(f"check that URL; {LOGIN_HINT}")
                 raise error
             is_json = self._response(response, b"").is_json
             reader = JsonListReader() if is_json else HtmlListReader()
@@ -510,8 +512,8 @@ def _mapped_errors(
         cause = f"cannot be trusted: {error}"
         untrusted = failure(f"{shown} {cause}", cause, retry_after=None)
         untrusted.is_untrusted = True
-        untrusted.hint = CLOCK_HINT if "not yet valid" in cause else CERTIFICATE_HINT
-        raise untrusted from None
+        hint = CLOCK_HINT if "not yet valid" in str(error) else CERTIFICATE_HINT
+        raise untrusted.with_hint(hint) from None
     except (aiohttp.InvalidURL, aiohttp.NonHttpUrlClientError, ValueError) as error:
         raise UpstreamInvalid(f"{shown} is not a URL that can be fetched: {error}") from None
     except aiohttp.ClientConnectorError as error:
@@ -566,7 +568,7 @@ def _error_for(
     elif status in NOT_FOUND | REDIRECTS:
         message = f"{url} {_returned(status)}, although it has had this project"
         error = AccessDenied(message, hint=LOGIN_HINT, status=status)
-        error.is_host_failure = False
+        error.is_hidden, error.is_host_failure = True, False
     else:
         error = _status_error(status, response.headers, url)
         # Indexes on object stores answer 403 for the names that they lack.

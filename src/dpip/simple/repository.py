@@ -23,6 +23,8 @@ class ProjectNotFound(DpipError):
     slug = "project-not-found"
     http_status = 404
     side = "theirs"
+    is_hidden = False
+    """Whether the index denies having a project that it has shown to a login."""
 
 
 class ProjectExcluded(ProjectNotFound):
@@ -99,6 +101,7 @@ class UpstreamUnavailable(DpipError):
     http_status = 504
     side = "theirs"
     default_hint = "check the network and run `dpip doctor`; stored packages can still be installed"
+    has_general_hint = True
     project = ""
     """The normalized name of the project whose page or file was asked for, if that is known."""
     cause = ""
@@ -126,11 +129,15 @@ class HostBusy(UpstreamUnavailable):
 
     slug = HostPaused.slug
     default_hint = HostPaused.default_hint
+    has_general_hint = False
     host = ""
 
 
 class AccessDenied(UpstreamUnavailable):
     """The index requires credentials, or does not accept ours."""
+
+    is_hidden = False
+    """Whether the index denies having a project that it has shown to a login."""
 
     @property
     def status(self) -> int:
@@ -152,6 +159,7 @@ class NotStored(UpstreamUnavailable):
     # uv and poetry would retry any 5xx for many seconds.
     http_status = 404
     default_hint = "start the node without --offline and try again"
+    has_general_hint = False
 
 
 class UpstreamInvalid(DpipError):

@@ -47,7 +47,7 @@ def test_path_of_a_group(argument: str, expected: tuple[str, str]) -> None:
 
 def test_group_with_included_groups() -> None:
     found, included = pyproject.group(TomlDocument(PROJECT, "p/pyproject.toml"), "dev")
-    assert [(str(each.requirement), each.origin) for each in found] == [
+    assert [(str(each.requirement), str(each.origin)) for each in found] == [
         ("pytest>=8", "p/pyproject.toml, line 3, group dev"),
         ("coverage[toml] ; python_version < '3.14'", "p/pyproject.toml, line 3, group dev"),
         ("ruff", "p/pyproject.toml, line 4, group dev"),
@@ -82,7 +82,7 @@ def test_script_metadata(line_end: str) -> None:
     found = pyproject.listed(document, "dependencies")
     assert strings(*(each.requirement for each in found)) == ["requests<3", "rich"]
     assert document.find("requires-python") == ">=3.11"
-    assert found[1].origin == "run.py, line 6"
+    assert str(found[1].origin) == "run.py, line 6"
 
 
 @pytest.mark.parametrize(

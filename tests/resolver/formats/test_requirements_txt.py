@@ -35,7 +35,11 @@ def test_comments_continuations_and_blank_lines() -> None:
 
 def test_origin_of_a_requirement() -> None:
     found = inputs({"r.txt": "a\n\nb\\\n==1\nc"}).requirements
-    assert [each.origin for each in found] == ["r.txt, line 1", "r.txt, line 3", "r.txt, line 5"]
+    assert [str(given.origin) for given in found] == [
+        "r.txt, line 1",
+        "r.txt, line 3",
+        "r.txt, line 5",
+    ]
 
 
 def test_included_files_are_relative_to_the_including_file() -> None:

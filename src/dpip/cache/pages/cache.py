@@ -247,6 +247,7 @@ class PageCache:
                     hint=last_error.hint,
                     retry_after=retry_after(request, state, self._now(), client.policy),
                 )
+                error.has_general_hint = last_error.has_general_hint
                 return await self._after_failure(lookup, last_error, otherwise=error)
             case FreshnessDecision.OFFLINE:
                 not_stored = ProjectNotFound(

@@ -43,7 +43,6 @@ class IndexRefusal(ProjectNotFound):
         self.status = 404 if is_object_store else response.status
         """The status that the node goes by, and stores."""
         self.is_hidden = answer is IndexAnswer.REFUSAL and response.status in NOT_FOUND
-        """Whether the index denies having a project that it has shown to a login."""
         if self.is_hidden:
             message = f"the index no longer shows the project {name!r}"
             super().__init__(message, hint=LOGIN_HINT, project=name)
@@ -68,6 +67,7 @@ class UnverifiedIndex(UpstreamUnavailable):
     # For 403 and 404, uv shows its own message in place of ours.
     http_status = 409
     default_hint = "see docs/manual/company-networks.md"
+    has_general_hint = False
 
 
 class PageClient:

@@ -8,7 +8,6 @@ from dpip.base.pip.indexes import is_public_index
 from dpip.cache.pages.clients import IndexRefusal
 from dpip.simple.answers import IndexResponse, PastRefusal, Stored, holds_in_outage, judge
 from dpip.simple.page import PageResponse
-from dpip.simple.repository import NoResponse, UpstreamUnavailable
 from dpip.store.catalog import absences
 from dpip.store.catalog.url_contents import LINKS
 
@@ -41,8 +40,7 @@ def outage_error(
     if holds_in_outage(past):
         return _repeated_refusal(record)
     # Advice about a particular cause, such as a certificate or credentials, is the better one.
-    has_general_advice = outage.hint in {UpstreamUnavailable.default_hint, NoResponse.default_hint}
-    if has_general_advice and not past.was_listed:
+    if outage.has_general_hint and not past.was_listed:
         # An offline node downloads nothing, so a stranger's package cannot come in that way.
         return outage.with_hint(_OFFLINE_HINT)
     return outage

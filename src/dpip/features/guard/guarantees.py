@@ -152,4 +152,7 @@ def gap_lines() -> Iterator[str]:
 def _rules(rules: Collection[RuleKind]) -> str:
     if len(rules) == len(RuleKind):
         return "all rules"
-    return ", ".join(rules).replace(f"{RuleKind.BLOCK}, {RuleKind.HASH}", "blocks")
+    blocks = {RuleKind.BLOCK, RuleKind.HASH}
+    if blocks.issubset(rules):
+        return ", ".join(["blocks", *(rule for rule in rules if rule not in blocks)])
+    return ", ".join(rules)

@@ -97,6 +97,8 @@ class Notice(msgspec.Struct, frozen=True):
     message: str
     hint: str = ""
     until: float | None = None
+    reason: str | None = None
+    """What the message of a decision says after its subject, such as "is blocked by …"."""
 
 
 class Subject(msgspec.Struct, frozen=True):
@@ -273,17 +275,18 @@ class ProjectRules:
 
     def block(self, version: str = "", filename: str = "", sha256: str = "") -> Notice | None:
         """Return why a file or a release is blocked; without arguments, the whole project."""
-        reason = self.why_blocked(version, filename, sha256)
-        if reason is None:
+        why = self.why_blocked(version, filename, sha256)
+        if why is None:
             return None
         # The name is empty if only the hash of a file is known.
         subject = str(Subject(self.name, version)) or sha256
-        message = f"{subject} is blocked {short_line(reason)}"
+        reason = f"is blocked {short_line(why)}"
         remedy = ANOTHER_VERSION
         if not version or self.why_blocked("", "", ""):
             remedy = "use another package"
         hint = f"{remedy}; see `dpip rules explain {shlex.quote(subject)}`"
-        return Notice(NoticeKind.BLOCKED, self.name, version, filename, message, hint)
+        about = self.name, version, filename
+        return Notice(NoticeKind.BLOCKED, *about, f"{subject} {reason}", hint, reason=reason)
 
     def why_blocked(self, version: str, filename: str, sha256: str) -> str | None:
         """Return the first reason for a block: a rule entry, a malware record, or a quarantine."""
@@ -310,15 +313,15 @@ class ProjectRules:
         for entry in self.rule_entries:
             until = entry.until or 0.0
             if entry.action is Action.ALLOW and until > now and entry.subject.covers(version):
-                message = f"{subject} is allowed until {moment(until)}: {entry.why}"
-                return Notice(NoticeKind.ALLOWED, *about, message, until=until)
-        message, hint = f"{subject} is in cooldown until {moment(end)}", cooldown_hint(subject)
+                reason = f"is allowed until {moment(until)}: {entry.why}"
+                return Notice(NoticeKind.ALLOWED, *about, f"{subject} {reason}", "", until, reason)
+        reason, hint = f"is in cooldown until {moment(end)}", cooldown_hint(subject)
         if file.uploaded is None:
             # Also in the message, because tools show no hint.
-            message += " (its index gives no upload time, and is not in cooldown_exceptions)"
+            reason += " (its index gives no upload time, and is not in cooldown_exceptions)"
             exempt = "`dpip config set cooldown_exceptions URL`, which replaces the list"
             hint = f"if you trust that index, exempt it with {exempt}; {hint}"
-        return Notice(NoticeKind.COOLDOWN, *about, message, hint, end)
+        return Notice(NoticeKind.COOLDOWN, *about, f"{subject} {reason}", hint, end, reason)
 
 
 def cooldown_hint(subject: Subject) -> str:

@@ -185,7 +185,7 @@ def _report(args: argparse.Namespace, plan: PackPlan, size: int, lock: ProjectLo
     if lock is not None:
         packed = {wheel.project for each in plan.environments for wheel in each.wheels}
         # Only uv lists the project itself.
-        packed -= {each.release.partition(" ")[0] for each in plan.environments}
+        packed -= {planned.release.project for planned in plan.environments if planned.release}
         lines.append(f"  has the versions in {lock.name}")
         if unlocked := sorted(packed - {package.name for package in lock.packages}):
             lines.insert(0, f"warning: {lock.name} does not lock {', '.join(unlocked)}")

@@ -10,10 +10,9 @@ What the user has named must work, or packing fails. Everything else is left out
 
 from __future__ import annotations
 
-import re
 import sys
 from dataclasses import dataclass, field
-from itertools import filterfalse, groupby
+from itertools import groupby
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 from urllib.parse import urlsplit
@@ -29,7 +28,7 @@ from dpip.installer.compatibility import PlatformTag
 from dpip.resolver import Solution
 from dpip.resolver.errors import BuildFailed, BuildsTurnedOff
 from dpip.resolver.markers.environment import current_target, with_python
-from dpip.resolver.packing import VOLATILE, PythonVersion, SolutionScope, dotted
+from dpip.resolver.packing import VOLATILE, InstallerWarning, PythonVersion, SolutionScope, dotted
 from dpip.simple.names import wheel_name
 from dpip.tools import is_lock
 
@@ -58,7 +57,6 @@ COMMON_PLATFORMS = (
     "x86_64-pc-windows-msvc",
 )
 _IMPLEMENTATION = {"implementation_name", "platform_python_implementation"}
-_ABOUT_PIP = re.compile("so pip and uv reject it|pip will refuse")
 _SYSTEMS = {"Darwin": "macOS"}
 
 
@@ -70,6 +68,17 @@ def packable_python(text: str) -> NamedPython:
     if (python.major, python.minor) > (3, LAST_MINOR) or (python.patch or 0) > LAST_PATCH:
         raise UsageError(f"there is no Python {text}")
     return python
+
+
+@dataclass(frozen=True, slots=True)
+class Release:
+    """A version of a project, which has its normalized name."""
+
+    project: str
+    version: str
+
+    def __str__(self) -> str:
+        return f"{self.project} {self.version}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,8 +95,8 @@ class PackedEnvironment:
     program: PackedProgram
     platform: str
     """Where it runs, in words."""
-    release: str
-    """Name and version of the first package that the user named."""
+    release: Release | None
+    """The release of the first package that the user named."""
 
     @property
     def is_pure(self) -> bool:
@@ -169,7 +178,7 @@ class PackPlanner:
                     warning = f"cannot pack for {failure.target}: {failure.cause.message}"
                     self._plan.warnings.append(warning)
         # The wheels are built after the last resolve.
-        self._plan.warnings += filterfalse(_ABOUT_PIP.search, self._resolver.build_warnings)
+        self._plan.warnings += _not_about_installers(self._resolver.build_warnings)
         self._plan.warnings = list(dict.fromkeys([*self._plan.warnings, *_surprises(environments)]))
         return self._plan
 
@@ -292,12 +301,12 @@ class PackPlanner:
         below = (3, minor, python[2] + 1)
         if python[2] == LAST_PATCH:
             below = self._end(minor, scope, wheels, request.target)
-        self._plan.warnings += filterfalse(_ABOUT_PIP.search, solution.warnings)
+        self._plan.warnings += _not_about_installers(solution.warnings)
         self._plan.warnings += [too_new] if too_new else []
         return PackedEnvironment(
             (3, minor, patch), below, variables, tuple(wheels), tags, program,
             _platform_of(request.target, variables, tags),
-            f"{first_pin.name} {first_pin.version}" if first_pin else "",
+            Release(first_pin.name, first_pin.version) if first_pin else None,
         )  # fmt: skip
 
     def _is_here(self, target: Target) -> bool:
@@ -369,12 +378,17 @@ def _needs_build(pin: Pin) -> CannotPack:
     )
 
 
+def _not_about_installers(warnings: Sequence[str]) -> list[str]:
+    """Leave out the warnings about pip and uv, which a packed executable does not use."""
+    return [warning for warning in warnings if not isinstance(warning, InstallerWarning)]
+
+
 def _surprises(environments: Sequence[PackedEnvironment]) -> Iterator[str]:
     """Yield warnings about a whole plan."""
     hosts = {urlsplit(wheel.url).hostname or "" for each in environments for wheel in each.wheels}
     if any(host in {"localhost", "::1"} or host.startswith("127.") for host in hosts):
         yield "other machines cannot reach this index; use --include"
-    by_release: dict[str, list[PackedEnvironment]] = {}
+    by_release: dict[Release | None, list[PackedEnvironment]] = {}
     for environment in environments:
         by_release.setdefault(environment.release, []).append(environment)
     if len(by_release) > 1:

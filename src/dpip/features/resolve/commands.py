@@ -662,9 +662,12 @@ def _emitted(solution: Solution, request: ResolveRequest, args: argparse.Namespa
             left_out |= {given.requirement.name, url} - {""}
         elif given.only_dependencies:
             # The project itself stays if something else requires it.
-            pins_there = (pin for pin in solution.pins if pin.url == url)
             left_out |= {
-                pin.name for pin in pins_there if {*pin.wanted_by} <= {given.origin, pin.name}
+                pin.name
+                for pin in solution.pins
+                if pin.url == url
+                and pin.required_by <= {pin.name}
+                and pin.origins <= {given.origin}
             }
     pins = tuple(pin for pin in solution.pins if left_out.isdisjoint((pin.name, pin.url)))
     return replace(solution, pins=pins)

@@ -59,6 +59,7 @@ class TeamError(UpstreamUnavailable):
     slug = "team-error"
     exit_code = 6
     default_hint = "run `dpip status` on the team server"
+    has_general_hint = False
     is_of_team_server = True
 
 

@@ -9,15 +9,16 @@ a package.
 from __future__ import annotations
 
 import json
-import re
 from typing import TYPE_CHECKING, Any
 
 from dpip.base.packages.requirement_lines import format_line
 from dpip.resolver.formats.portable import requested_revision, requirement_text
+from dpip.resolver.places import Place
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
 
+    from dpip.resolver.places import Origin
     from dpip.resolver.search.facts import CandidateFile
     from dpip.resolver.search.request import UserRequirement
     from dpip.resolver.search.result import Pin, Solution
@@ -47,78 +48,77 @@ def requirements(
         given: The user's requirements, whose `--config-settings` are kept.
         exact: The names and versions to write with `===`. `==2.0` also matches 2.0+cpu (PEP 440).
     """
-    limits: dict[str, set[str]] = {}
-    for each in constraints:
-        limits.setdefault(each.requirement.name, set()).add(_option(each.origin, "-c"))
+    constraint_files: dict[str, set[str]] = {}
+    for constraint in constraints:
+        files = constraint_files.setdefault(constraint.requirement.name, set())
+        files |= _options_for([constraint.origin], "-c")
     settings = {
-        each.requirement.url or each.requirement.name: each.config_settings
-        for each in given
-        if each.config_settings
+        wanted.requirement.url or wanted.requirement.name: wanted.config_settings
+        for wanted in given
+        if wanted.config_settings
     }
-    return "".join(
-        _line(pin, settings.get(pin.url or pin.name, ()), exact, hashes=hashes, extras=extras)
-        + (_revision(pin) + _comment(pin, limits.get(pin.name, set())) if annotate else "")
-        for pin in solution.pins
-    )
+    text = []
+    for pin in solution.pins:
+        own_settings = settings.get(pin.url or pin.name, ())
+        text.append(_line(pin, own_settings, exact, hashes=hashes, extras=extras))
+        if annotate:
+            text += _revision_comment(pin)
+            text += _via_comment(pin, constraint_files.get(pin.name, set()))
+    return "".join(text)
 
 
 def _line(
     pin: Pin,
-    settings: Iterable[str],
+    settings: Collection[str],
     exact: Collection[tuple[str, str]],
     *,
     hashes: bool,
     extras: bool,
 ) -> str:
+    """Return the requirement of a pin, with its options. `settings` are its --config-settings."""
     operator = "===" if (pin.name, pin.version) in exact else "=="
-    pinned = requirement_text(pin) if pin.url else f"{pin.name}{operator}{pin.version}"
-    if extras and pin.extras:
-        pinned = _with_extras(pinned, pin)
-    options = [("--config-settings", each) for each in settings]
-    own = " ".join([pin.written, *(value for _, value in options)])
-    options += [("--hash", f"sha256:{digest}") for digest in hashes_of(pin)] if hashes else []
+    name = f"{pin.name}[{','.join(pin.extras)}]" if extras and pin.extras else pin.name
+    pinned = f"{name}{operator}{pin.version}"
+    if pin.url:
+        pinned = requirement_text(pin, pin.extras if extras else ())
+    options = [("--config-settings", setting) for setting in settings]
+    users_text = " ".join([pin.written, *settings])
+    if hashes:
+        options += [("--hash", f"sha256:{digest}") for digest in hashes_of(pin)]
     line = format_line(
-        pinned, options, marker=pin.marker, editable=pin.editable, written_by_user=own
+        pinned, options, marker=pin.marker, editable=pin.editable, written_by_user=users_text
     )
     return f"{line}\n"
 
 
-def _with_extras(pinned: str, pin: Pin) -> str:
-    extras = f"[{','.join(pin.extras)}]"
-    if pinned.startswith((f"{pin.name}==", f"{pin.name} @ ")):
-        return pin.name + extras + pinned.removeprefix(pin.name)
-    if ":" in pinned or "#" in pinned:
-        return pinned  # At the end of a URL, they would be a part of it.
-    return pinned + extras
-
-
-def _revision(pin: Pin) -> str:
+def _revision_comment(pin: Pin) -> list[str]:
+    """Return the line that names the branch or tag of a pinned commit, if it was asked for one."""
     revision = requested_revision(pin)
-    if revision in {"", pin.file.filename}:
-        return ""
-    return _indented(REVISION_COMMENT.lstrip(" #") + revision)
+    if revision is None or revision == pin.file.filename:
+        return []
+    return [_comment_line(REVISION_COMMENT.lstrip(" #") + revision)]
 
 
-def _indented(comment: str) -> str:
+def _via_comment(pin: Pin, constraint_files: set[str]) -> list[str]:
+    """Return the lines that name the files and projects which require or limit a pin."""
+    files = _options_for(pin.origins, "-r") | constraint_files
+    sources = [*sorted(files), *sorted(pin.required_by - {pin.name})]
+    if len(sources) > 1:
+        return [_comment_line("via"), *(_comment_line(f"  {source}") for source in sources)]
+    return [_comment_line(f"via {source}") for source in sources]
+
+
+def _comment_line(comment: str) -> str:
     return f"    {format_line(comment=comment)}\n"
 
 
-def _comment(pin: Pin, limits: set[str]) -> str:
-    """Return the comment of a pin. What only the command line requires has none."""
-    files = {_option(each, "-r") for each in pin.wanted_by} | limits
-    projects = {each for each in pin.wanted_by if " " not in each}
-    sources = [*sorted(files - {""}), *sorted(projects - {pin.name})]
-    if len(sources) > 1:
-        return _indented("via") + "".join(_indented(f"  {each}") for each in sources)
-    return _indented(f"via {sources[0]}") if sources else ""
-
-
-def _option(origin: str, option: str) -> str:
-    """Return the option that names a file, from an origin such as "FILE, line 3"; else ""."""
-    match = re.fullmatch(r"(.+?), (?:line \d+|dependencies)(?:, group (.+))?", origin)
-    if match is None:
-        return ""
-    return f"--group {match[1]}:{match[2]}" if match[2] else f"{option} {match[1]}"
+def _options_for(origins: Iterable[Origin], option: str) -> set[str]:
+    """Return how a command line names the origins that are files, such as `-r base.txt`."""
+    return {
+        f"--group {place.file}:{place.group}" if place.group else f"{option} {place.file}"
+        for place in origins
+        if isinstance(place, Place)
+    }
 
 
 def hashes_of(pin: Pin) -> list[str]:
@@ -134,15 +134,16 @@ def as_json(solution: Solution, *, all_files: bool = False) -> str:
     `portable` must have prepared the solution for writing. With `all_files`, each package lists all
     its files, besides the one to install.
     """
-    packages = [_package(pin, all_files=all_files) for pin in solution.pins]
+    packages = [_package_json(pin, all_files=all_files) for pin in solution.pins]
     body: dict[str, Any] = {"version": 1, "packages": packages}
     if solution.environments:
         body["environments"] = list(solution.environments)
     return json.dumps(body, indent=2) + "\n"
 
 
-def _package(pin: Pin, *, all_files: bool) -> dict[str, Any]:
-    entry: dict[str, Any] = {"name": pin.name, "version": pin.version, **_file(pin.file)}
+def _package_json(pin: Pin, *, all_files: bool) -> dict[str, Any]:
+    """Return the JSON object of a pin. It lacks the optional fields that are empty."""
+    entry: dict[str, Any] = {"name": pin.name, "version": pin.version, **_file_json(pin.file)}
     optional = {
         "marker": pin.marker,
         "extras": list(pin.extras),
@@ -153,13 +154,13 @@ def _package(pin: Pin, *, all_files: bool) -> dict[str, Any]:
     }
     entry |= {key: value for key, value in optional.items() if value}
     entry["requires"] = list(pin.requires)
-    entry["wanted_by"] = list(pin.wanted_by)
+    entry["wanted_by"] = sorted({*pin.required_by, *map(str, pin.origins)})
     if all_files:
-        entry["files"] = [_file(file) for file in pin.files]
+        entry["files"] = [_file_json(file) for file in pin.files]
     return entry
 
 
-def _file(file: CandidateFile) -> dict[str, Any]:
+def _file_json(file: CandidateFile) -> dict[str, Any]:
     fields = {
         "filename": file.filename,
         "url": file.url,

@@ -116,10 +116,12 @@ def _unwritten(url: str, roots: Sequence[Path], lock_folder: Path | None) -> str
     return relative_path(path, lock_folder or Path.cwd())
 
 
-def requested_revision(pin: Pin) -> str:
-    """Return the branch, tag or commit that a pin from a repository was asked for, or ""."""
-    revision = split_revision(pin.url)[1] if pin.url.startswith("git+") else ""
-    return revision and (split_revision(pin.written)[1] or revision)
+def requested_revision(pin: Pin) -> str | None:
+    """Return the branch, tag or commit that a pin from a repository was asked for, if any."""
+    revision = split_revision(pin.url)[1] if pin.url.startswith("git+") else None
+    if not revision:
+        return None
+    return split_revision(pin.written)[1] or revision
 
 
 def _hides_revision(pin: Pin) -> bool:
@@ -148,20 +150,26 @@ def _direct(pin: Pin, lock_folder: Path | None) -> str:
     return path.as_posix() if _is_absolute(written) else relative_path(path, lock_folder)
 
 
-def requirement_text(pin: Pin) -> str:
+def requirement_text(pin: Pin, extras: Sequence[str] = ()) -> str:
     """Return a direct reference of a `portable` solution as pip and uv read it, without `-e`."""
     location = pin.file.url
+    brackets = f"[{','.join(extras)}]" if extras else ""
     is_path = pin.url.startswith("file:") and not location.startswith("file:/")
-    if not pin.editable:
+    if pin.editable:
+        if is_path and " " in location:
+            # pip needs quotes around a space, and uv takes none.
+            location = f"file:{quote(location, safe='/${}')}"
+        if pin.url.startswith("git+") and "egg=" not in location:
+            separator = "&" if "#" in location else "#"
+            location += f"{separator}egg={pin.name}"
+    elif not is_path:
+        return f"{pin.name}{brackets} @ {location}"
+    elif re.fullmatch(r"[\w-][^/\\:]*", location) and not pin.file.sha256:
         # A bare word would be the name of a package.
-        is_word = is_path and re.fullmatch(r"[\w-][^/\\:]*", location) and not pin.file.sha256
-        return f"./{location}" if is_word else location if is_path else f"{pin.name} @ {location}"
-    if is_path and " " in location:
-        # pip needs quotes around a space, and uv takes none.
-        location = f"file:{quote(location, safe='/${}')}"
-    if pin.url.startswith("git+") and "egg=" not in location:
-        location += f"{'&' if '#' in location else '#'}egg={pin.name}"
-    return location
+        location = f"./{location}"
+    if ":" in location or "#" in location:
+        return location  # At the end of a URL, the extras would be a part of it.
+    return location + brackets
 
 
 def option_lines(solution: Solution, inputs: Inputs) -> list[str]:

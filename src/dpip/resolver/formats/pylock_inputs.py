@@ -12,13 +12,13 @@ from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from dpip.base.errors import UsageError
 from dpip.base.http.urls import is_on_web
 from dpip.base.packages.requirement_lines import format_line
 from dpip.base.secrets.url_secrets import bare_url, expand_variables
 from dpip.resolver.formats.lock_parser import BadLockFile, parse_pylock
 from dpip.resolver.formats.requirements_txt import RequirementsReader
 from dpip.resolver.locations import relative_path
+from dpip.resolver.places import Place
 from dpip.resolver.search.facts import PackageSource
 
 if TYPE_CHECKING:
@@ -43,14 +43,11 @@ def add_pylock(
         lines = [line for package in lock.packages for line in _lines(package, location)]
     except ValueError as error:
         raise BadLockFile(f"cannot take packages from {shown}: {error}") from None
-    reader = RequirementsReader(lambda _: "\n".join(dict.fromkeys(lines)), str(Path.cwd()), environ)
-    try:
-        read = reader.read(location)
-    except UsageError as error:
-        # The number is that of a line made here, and not of one in the lock.
-        error.message = re.sub(r", line \d+: ", ": ", error.message, count=1)
-        raise
-    origin = f"{shown}, dependencies"
+    reader = RequirementsReader(
+        lambda _: "\n".join(dict.fromkeys(lines)), str(Path.cwd()), environ, names_lines=False
+    )
+    read = reader.read(location)
+    origin = Place(shown)
     listed = inputs.constraints if constraints else inputs.requirements
     listed += [replace(each, origin=origin) for each in read.requirements]
     if lock.environments and not constraints:
@@ -69,7 +66,7 @@ def add_pylock(
     return unnamed + [
         PackageSource(
             each.locked().name,
-            origin,
+            str(origin),
             index=expand_variables(each.index, environ),
             written=each.index,
             marker=each.marker,

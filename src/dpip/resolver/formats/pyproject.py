@@ -19,6 +19,7 @@ from dpip.resolver.formats import requirement as requirement_line
 from dpip.resolver.formats.toml_document import BadProject
 from dpip.resolver.locations import file_url, relative_path
 from dpip.resolver.names import normalize
+from dpip.resolver.places import Place
 from dpip.resolver.search.request import UserRequirement
 
 if TYPE_CHECKING:
@@ -63,7 +64,7 @@ def requirement_at(document: TomlDocument, keys: Keys) -> UserRequirement:
         requirement = requirement_line.parse(requirement_line.unfolded(line.removeprefix("-e ")))
     except requirement_line.InvalidRequirement as error:
         raise document.error(keys, error.message) from None
-    return UserRequirement(requirement, document.origin(keys), editable=line.startswith("-e "))
+    return UserRequirement(requirement, document.place(keys), editable=line.startswith("-e "))
 
 
 def is_static(document: TomlDocument) -> bool:
@@ -150,10 +151,10 @@ def group(document: TomlDocument, name: str) -> tuple[list[UserRequirement], set
         hint = f"its groups: {', '.join(names) or 'none'}"
         raise BadGroup(f"{document.name} has no group {name!r}", hint=hint)
     seen: set[str] = set()
-    requirements = [
-        replace(each, origin=f"{each.origin}, group {name}")
-        for each in _group(document, (normalize(name),), seen)
-    ]
+    requirements = []
+    for given in _group(document, (normalize(name),), seen):
+        assert isinstance(given.origin, Place)
+        requirements.append(replace(given, origin=given.origin._replace(group=name)))
     return requirements, seen
 
 

@@ -27,11 +27,14 @@ from dpip.base.secrets.url_secrets import bare_url, expand_variables, with_varia
 from dpip.resolver.formats import requirement as requirement_line
 from dpip.resolver.locations import check_fragment, file_url, fragment
 from dpip.resolver.names import normalize
+from dpip.resolver.places import Place
 from dpip.resolver.search.facts import Requirement
 from dpip.resolver.search.request import ALL, UserRequirement
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+
+    from dpip.resolver.places import Origin
 
 
 _COMMENT = re.compile(r"(^|(?<!\s)\s+)#.*$")
@@ -157,7 +160,7 @@ def parse_requirement(
     text: str,
     *,
     working_directory: str,
-    origin: str = "the command line",
+    origin: Origin = "the command line",
     editable: bool = False,
 ) -> UserRequirement:
     """Parse a requirement as on pip's command line: a specifier, a URL, a path or a repository.
@@ -207,6 +210,8 @@ class RequirementsReader(msgspec.Struct):
     is_there: Callable[[str], bool] = lambda _: False
     keep_going: bool = False
     """Whether an invalid line is added to `inputs.problems` instead of raising an error."""
+    names_lines: bool = True
+    """Whether messages have line numbers. They would mislead if the text was generated."""
     _open: list[_OpenFile] = []
 
     def __post_init__(self) -> None:
@@ -234,7 +239,7 @@ class RequirementsReader(msgspec.Struct):
             )
         self._open.append(file)
         for number, line in logical_lines(text):
-            origin = f"{file.shown}, line {number}"
+            origin = Place(file.shown, number) if self.names_lines else file.shown
             try:
                 self._line(line, origin, constraints=constraints)
             except (UsageError, ValueError) as error:
@@ -245,7 +250,7 @@ class RequirementsReader(msgspec.Struct):
         self._open.pop()
         return self.inputs
 
-    def _line(self, line: str, origin: str, *, constraints: bool) -> None:
+    def _line(self, line: str, origin: Origin, *, constraints: bool) -> None:
         if VARIABLE.fullmatch(line) and (value := self._expand(line)).startswith("-"):
             self.inputs.variable_lines |= {x: line for _, x in parse_options(value) if "://" in x}
             line = value
@@ -265,7 +270,7 @@ class RequirementsReader(msgspec.Struct):
                 self._option(option, written, origin)
 
     def _requirement(
-        self, text: str, options: Iterable[tuple[str, str]], origin: str, *, editable: bool
+        self, text: str, options: Iterable[tuple[str, str]], origin: Origin, *, editable: bool
     ) -> UserRequirement:
         given = _given(text, self.working_directory, self.environ, origin, editable=editable)
         hashes = []
@@ -288,7 +293,7 @@ class RequirementsReader(msgspec.Struct):
     def _expand(self, text: str) -> str:
         return expand_variables(text, self.environ)
 
-    def _option(self, option: str, written: str, origin: str) -> None:
+    def _option(self, option: str, written: str, origin: Origin) -> None:
         value = self._expand(written)
         if option in {"--requirement", "--constraint"}:
             included = _included(self._open[-1], value, written)
@@ -310,12 +315,12 @@ class RequirementsReader(msgspec.Struct):
             self.inputs.written[value] = written
 
 
-def _with_origin(error: UsageError | ValueError, origin: str) -> UsageError:
+def _with_origin(error: UsageError | ValueError, origin: Origin) -> UsageError:
     if not isinstance(error, UsageError):
-        return BadLine(f"{origin}: {error}", origin=origin)
+        return BadLine(f"{origin}: {error}", origin=str(origin))
     if error.context.get("origin"):
         return error
-    return type(error)(f"{origin}: {error.message}", origin=origin)
+    return type(error)(f"{origin}: {error.message}", origin=str(origin))
 
 
 def apply_names(value: str, names: list[str], opposite: list[str]) -> None:
@@ -400,7 +405,7 @@ def _relative(location: str, nested: str) -> str:
 
 
 def _given(
-    text: str, working_directory: str, environ: Mapping[str, str], origin: str, *, editable: bool
+    text: str, working_directory: str, environ: Mapping[str, str], origin: Origin, *, editable: bool
 ) -> UserRequirement:
     expanded = expand_variables(text, environ)
     head, location, marker = _split(expanded, is_path=editable)

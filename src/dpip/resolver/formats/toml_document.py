@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from dpip.base.errors import UsageError
 from dpip.base.files import toml
+from dpip.resolver.places import Place
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -90,14 +91,15 @@ class TomlDocument:
         for position in range(len(self.get(list, *keys))):
             yield (*keys, position), self.get(kind, *keys, position)
 
-    def origin(self, keys: Keys) -> str:
-        """Return where a value is, such as "pyproject.toml, line 12".
-
-        If the value is missing, the nearest table around it counts.
-        """
+    def place(self, keys: Keys) -> Place:
+        """Return the file and the line of a value; for a missing one, of the table around it."""
         while keys and keys not in self._lines:
             keys = keys[:-1]
-        return f"{self.name}, line {self._lines.get(keys, 1)}"
+        return Place(self.name, self._lines.get(keys, 1))
+
+    def origin(self, keys: Keys) -> str:
+        """Return the `place` of a value for a message, such as "pyproject.toml, line 12"."""
+        return str(self.place(keys))
 
     def error(self, keys: Keys, message: str, kind: type[UsageError] = BadProject) -> UsageError:
         """Return an error about a value, with file and line before the `message`."""

@@ -74,7 +74,7 @@ def gather(
             walk.add(_as_source(given), given.requirement.extras)
     for given in requirements:
         if given.requirement.name:
-            walk.require(replace(given.requirement, url=""), given.origin, None)
+            walk.require(replace(given.requirement, url=""), str(given.origin), None)
     walk.run()
     for each in wanted:
         if each.extras:
@@ -105,7 +105,11 @@ def _fork_unless_everywhere(environment: Environment, wanted: Requirement, extra
 def _as_source(given: UserRequirement) -> PackageSource:
     wanted = given.requirement
     return PackageSource(
-        wanted.name, given.origin, url=wanted.url, written=given.written, editable=given.editable
+        wanted.name,
+        str(given.origin),
+        url=wanted.url,
+        written=given.written,
+        editable=given.editable,
     )
 
 

@@ -223,6 +223,8 @@ class UnavailableFact(msgspec.Struct, frozen=True):
     """Whether an index has hidden the project or file, as with 403, without asking for a login."""
     error: DpipError | None = None
     """Ends the search if it needs this release, and can read no other file of it."""
+    names_project: bool = False
+    """Whether `detail` is a whole clause about the project, such as "lamp is not stored"."""
 
 
 NOT_ON_INDEX = UnavailableFact("refused", "the index that is its source does not have it")

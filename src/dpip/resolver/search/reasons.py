@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Literal
 import msgspec
 
 if TYPE_CHECKING:
+    from dpip.resolver.places import Origin
     from dpip.resolver.search.facts import Requirement
     from dpip.resolver.search.request import UserRequirement
 
@@ -23,7 +24,7 @@ class Requires(msgspec.Struct, frozen=True):
     parent: str
     """That package with its version, such as "foo[bar] 1.0"."""
     requirement: Requirement
-    origin: str = ""
+    origin: Origin = ""
 
 
 class Constrained(msgspec.Struct, frozen=True):

@@ -154,11 +154,12 @@ def _bounds(
             case Requires(_, parent, requirement, origin) as reason:
                 kind = _kind(reason, provider)
                 text = wording.fact(fact)
-                where = origin or parent
+                where = str(origin) or parent
                 bounds.append(Bound(kind, requirement.name, text, str(requirement), where))
             case Constrained(given):
                 name, line = given.requirement.name, str(given.requirement)
-                bounds.append(Bound("constraint", name, wording.fact(fact), line, given.origin))
+                where = str(given.origin)
+                bounds.append(Bound("constraint", name, wording.fact(fact), line, where))
             case Unusable(name, obstacle, detail):
                 versions = wording.listed(fact)
                 text = wording.fact(fact)
@@ -416,10 +417,9 @@ class Wording:
         if unavailable := candidates.missing:
             if unavailable.cause == "not-found":
                 return unavailable.detail or f"no index has a project {name}"
-            detail = unavailable.detail or unavailable.cause
-            if detail.startswith(f"{name} "):
-                return detail  # such as "lamp is not stored"
-            return f"the page of {name} cannot be read: {detail}"
+            if unavailable.names_project:
+                return unavailable.detail
+            return f"the page of {name} cannot be read: {unavailable.detail or unavailable.cause}"
         if candidates.matching(reason.requirement):
             return ""
         if not len(candidates.universe):

@@ -10,6 +10,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
     from dpip.resolver.markers.environment import Target
+    from dpip.resolver.places import Origin
     from dpip.resolver.search.facts import PackageSource, Requirement
 
 Resolution = Literal["highest", "lowest", "lowest-direct"]
@@ -24,8 +25,8 @@ class UserRequirement(msgspec.Struct, frozen=True):
 
     requirement: Requirement
     """Its name, versions, extras, marker and URL."""
-    origin: str = "the command line"
-    """Where the user wrote it, such as "requirements.txt, line 3"."""
+    origin: Origin = "the command line"
+    """Where the user wrote it."""
     hashes: tuple[str, ...] = ()
     """Allowed hashes, as `sha256:…`; empty: any file is allowed."""
     editable: bool = False

@@ -9,6 +9,7 @@ import msgspec
 from dpip.resolver.search.facts import FactRequest
 
 if TYPE_CHECKING:
+    from dpip.resolver.places import Origin
     from dpip.resolver.search.facts import CandidateFile, Dependencies
     from dpip.resolver.search.report import Explanation
 
@@ -40,8 +41,10 @@ class Pin(msgspec.Struct, frozen=True):
     """That URL, or the index of its source, as the user wrote it, if it is known."""
     editable: bool = False
     """Whether it is installed in editable mode, as with `-e`."""
-    wanted_by: tuple[str, ...] = ()
-    """Names of the projects that require it, and origins of the user's requirements, sorted."""
+    required_by: frozenset[str] = frozenset()
+    """Names of the projects that require it. Its own is among them if an extra of it is wanted."""
+    origins: frozenset[Origin] = frozenset()
+    """Where the user has required it."""
     kept_hashes: tuple[str, ...] = ()
     """Those in an earlier requirements file. They stay even if the index lacks their files now."""
     has_foreign_index: bool = False
@@ -55,13 +58,19 @@ class Pin(msgspec.Struct, frozen=True):
         return not self.url or self.file.sha256 is not None
 
 
+class InstallerWarning(str):
+    """A warning that pip or uv will refuse a pin. It does not concern other installers."""
+
+    __slots__ = ()
+
+
 class Solution(msgspec.Struct, frozen=True):
     """Pins, sorted by name (and by version if environments differ)."""
 
     pins: tuple[Pin, ...]
     """All packages to install, including indirect dependencies."""
     warnings: tuple[str, ...] = ()
-    """Lines for the user, such as about a yanked version."""
+    """Lines for the user, such as about a yanked version. Some are an `InstallerWarning`."""
     environments: tuple[str, ...] = ()
     """Markers of the parts that were solved separately; empty if there was one part."""
     forbidden: tuple[str, ...] = ()

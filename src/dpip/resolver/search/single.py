@@ -19,7 +19,7 @@ from dpip.resolver.search.provider import (
     PackageKey,
     UnfollowedExtra,
 )
-from dpip.resolver.search.result import Impossible, Pin, Solution
+from dpip.resolver.search.result import Impossible, InstallerWarning, Pin, Solution
 from dpip.resolver.solver.pubgrub import NoSolution, Solver
 
 if TYPE_CHECKING:
@@ -107,12 +107,15 @@ def pins(provider: IndexProvider, decided: Mapping[Package, Versions]) -> Iterat
     """Yield the pins of a solution, sorted by name."""
     chosen = {provider.keys[package]: version for package, version in decided.items() if package}
     explains = provider.finder.request.explains_pins
-    requires, required_by = defaultdict(set), defaultdict(set)
+    requires, required_by, origins = defaultdict(set), defaultdict(set), defaultdict(set)
     for package, version in decided.items():
         parent = provider.keys[package].name
         for reason in provider.requirements(package, version):
             requires[parent].add(reason.requirement.name)
-            required_by[reason.requirement.name].add(parent or reason.origin)
+            if parent:
+                required_by[reason.requirement.name].add(parent)
+            else:
+                origins[reason.requirement.name].add(reason.origin)
     for name in sorted(key.name for key in chosen if not key.extra):
         pin = _pin(provider.finder, name, chosen[PackageKey(name)])
         extras = {each for each in pin.record.extras if each and PackageKey(name, each) in chosen}
@@ -120,7 +123,8 @@ def pins(provider: IndexProvider, decided: Mapping[Package, Versions]) -> Iterat
             pin,
             extras=tuple(sorted(extras)),
             requires=tuple(sorted(requires[name] - {name})),
-            wanted_by=tuple(sorted(required_by[name])),
+            required_by=frozenset(required_by[name]),
+            origins=frozenset(origins[name]),
             held_back=why_held_back(provider, decided, name) if explains else "",
         )
 
@@ -141,8 +145,10 @@ def warnings(
             reason = f": {pin.file.yanked}" if pin.file.yanked else ""
             messages.append(f"{pin.name} {pin.version} was yanked{reason}")
         messages += [
-            f"{pin.name} {pin.version} has an invalid requirement, so pip and uv reject it:"
-            f" {repaired}"
+            InstallerWarning(
+                f"{pin.name} {pin.version} has an invalid requirement, so pip and uv reject it:"
+                f" {repaired}"
+            )
             for repaired in pin.record.repaired[:1]
         ]
         candidates = provider.finder.candidates(pin.name)
@@ -178,7 +184,7 @@ def _refused_by_pip(python: str, chosen_pins: Sequence[Pin]) -> Iterator[str]:
     for pin in chosen_pins:
         for bounds in (pin.file.requires_python, pin.record.requires_python):
             if not RequiresPython.parse(bounds).admits_as_pip(python):
-                yield (
+                yield InstallerWarning(
                     f"{pin.name} {pin.version} requires Python {bounds}: pip will refuse to "
                     f"install it on {python} without --ignore-requires-python"
                 )

@@ -63,7 +63,7 @@ def without_requirements(request: ResolveRequest, bounds: tuple[Bound, ...]) -> 
     kept = tuple(
         given
         for given in request.requirements
-        if (given.origin, str(given.requirement)) not in removed
+        if (str(given.origin), str(given.requirement)) not in removed
     )
     is_smaller = 0 < len(kept) < len(request.requirements)
     return (
@@ -139,7 +139,7 @@ def _named(
 ) -> Iterator[tuple[int, UserRequirement]]:
     """Yield the places and requirements of the user that a fact names."""
     for place, given in enumerate(givens):
-        if given.origin == bound.origin and str(given.requirement) == bound.requirement:
+        if str(given.origin) == bound.origin and str(given.requirement) == bound.requirement:
             yield place, given
 
 

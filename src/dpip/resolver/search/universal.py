@@ -392,6 +392,7 @@ def _merge_pin(before: tuple[Pin, Marker] | None, pin: Pin, where: Marker) -> tu
         files=files,
         extras=tuple(sorted({*other.extras, *pin.extras})),
         requires=tuple(sorted({*other.requires, *pin.requires})),
-        wanted_by=tuple(sorted({*other.wanted_by, *pin.wanted_by})),
+        required_by=other.required_by | pin.required_by,
+        origins=other.origins | pin.origins,
     )
     return joined, or_(elsewhere, where)

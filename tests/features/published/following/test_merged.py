@@ -107,7 +107,7 @@ def test_hashes_of_any_algorithm_can_conflict() -> None:
         Project("demo", (File(SHARED, "", hashes),))
         for hashes in ({"sha256": "a" * 64, "md5": "b" * 32}, {"md5": "c" * 32})
     )
-    page, refused = merge(listed, upstream, {})
+    page, _, refused = merge(listed, upstream, {})
     assert (page.files, list(refused)) == ((), [SHARED])
 
 

@@ -259,7 +259,7 @@ class Sync:
             if error.side == "ours":
                 raise
             problem = error.message
-            if error.hint == LOGIN_HINT:
+            if isinstance(error, AccessDenied | ProjectNotFound) and error.is_hidden:
                 problem += f" ({LOGIN_HINT}; if the project was deleted, add it to `deny`)"
         if problem:
             await self._note_failure(one, problem)

@@ -459,4 +459,4 @@ def _key(url: str) -> str:
 
 def not_stored(name: str) -> UnavailableFact:
     """Return what the solver gets in the place of a page."""
-    return UnavailableFact("offline", f"{name} is not stored")
+    return UnavailableFact("offline", f"{name} is not stored", names_project=True)

@@ -71,8 +71,6 @@ BACKOFF = 60.0
 LONGEST_WAIT = 180.0
 """Seconds for a publisher that is never silent for long, including the pauses of its gateways."""
 MAX_REMEMBERED = 10_000
-CONFLICT = "hash mismatch: "
-"""The start of the reason for a file that has different hashes on the two pages."""
 OUTAGE = "upstream is unavailable"
 """Without a reason, a file that is left out would count as deleted upstream."""
 _STEP, _HINT = "followed index", "see `dpip index list`"
@@ -82,9 +80,13 @@ _MERGED = '"merged/'
 
 def merge(
     listed: Project, upstream: Project, excluded: Mapping[str, str]
-) -> tuple[Project, dict[str, str]]:
-    """Return both pages as one, and the reasons for files left out: `excluded`, and conflicts."""
+) -> tuple[Project, dict[str, str], dict[str, str]]:
+    """Return both pages as one, the files that it leaves out, and the new conflicts among them.
+
+    The last two map file names to reasons, like `excluded`, which has what is left out already.
+    """
     files, left_out = {file.filename: file for file in upstream.files}, dict(excluded)
+    conflicts = {}
     for ours in listed.files:
         name = ours.filename
         if left_out.get(name) == OUTAGE:
@@ -98,7 +100,7 @@ def merge(
         if conflict := _conflict(ours.hashes, theirs.hashes):
             # One side has been tampered with, and nothing tells which.
             del files[name]
-            left_out[name] = conflict
+            left_out[name] = conflicts[name] = conflict
         else:
             files[name] = msgspec.structs.replace(
                 theirs,
@@ -113,7 +115,7 @@ def merge(
     # Like a yank, a quarantine by either side counts. Upstream's is on the page already.
     if listed.status == QUARANTINED:
         page = replace(page, status=listed.status, status_reason=listed.status_reason)
-    return page, left_out
+    return page, left_out, conflicts
 
 
 def _conflict(ours: Mapping[str, str], theirs: Mapping[str, str]) -> str | None:
@@ -121,7 +123,7 @@ def _conflict(ours: Mapping[str, str], theirs: Mapping[str, str]) -> str | None:
     for algorithm in sorted(ours.keys() & theirs.keys(), reverse=True):
         listed, upstream = ours[algorithm].lower(), theirs[algorithm].lower()
         if listed != upstream:
-            return f"{CONFLICT}followed index {listed[:128]!r}, upstream {upstream[:128]!r}"
+            return f"hash mismatch: followed index {listed[:128]!r}, upstream {upstream[:128]!r}"
     return None
 
 
@@ -420,8 +422,8 @@ class MergedPages:
         if fetched.project is None:
             # Upstream says "not modified". It was asked that only if the listing is unchanged too.
             return replace(fetched, validators=validators)
-        page, left_out = merge(listing.page, fetched.project, fetched.left_out)
-        refused = {file: why for file, why in left_out.items() if why.startswith(CONFLICT)}
+        page, left_out, conflicts = merge(listing.page, fetched.project, fetched.left_out)
+        refused = {**fetched.conflicts, **conflicts}
         if refused != listing.refused:
             for filename, reason in refused.items():
                 log.error("%s is refused: %s", filename, reason)
@@ -434,14 +436,18 @@ class MergedPages:
             return StepReason(_STEP, left_out.get(filename, "its name is listed twice"), _HINT)
 
         step = PageStep(fetched.project, page, why)
-        return replace(fetched.after(step), validators=validators, left_out=left_out)
+        return replace(
+            fetched.after(step), validators=validators, left_out=left_out, conflicts=refused
+        )
 
     def _available(self, name: str, listing: IndexListing) -> Fetched:
         """Return upstream's files on the stored page that this node or the publisher has."""
         record, page = self._catalog.page_record(name), self._catalog.project(name)
         if record is None or record.source != DEFAULT_SOURCE or page is None:
             # No page of upstream is stored. That of a former route must not pass for one.
-            return Fetched(Project(name), Validators(), listing.refused, stale=True)
+            return Fetched(
+                Project(name), Validators(), listing.refused, stale=True, conflicts=listing.refused
+            )
         listed = {file.filename for file in listing.page.files}
         stored = self._catalog.stored_keys(file.sha256 for file in page.files if file.sha256)
         files = tuple(
@@ -454,7 +460,9 @@ class MergedPages:
         hidden = {file.filename for file in page.files} - {file.filename for file in files}
         left_out = dict.fromkeys(hidden, OUTAGE) | listing.refused
         available = replace(page, files=files, versions=(), last_serial=record.serial)
-        fetched = Fetched(page, Validators(sender=record.sender), left_out, stale=True)
+        fetched = Fetched(
+            page, Validators(sender=record.sender), left_out, stale=True, conflicts=listing.refused
+        )
         return fetched.after(PageStep(page, available, UNAVAILABLE))
 
 

@@ -71,6 +71,7 @@ class NoHead(UpstreamUnavailable):
 
     slug = "no-index-head"
     default_hint = "run `dpip index refresh --wait`"
+    has_general_hint = False
 
 
 class IndexUnavailable(UpstreamUnavailable):
@@ -78,6 +79,7 @@ class IndexUnavailable(UpstreamUnavailable):
 
     slug = "index-unavailable"
     default_hint = "name a gateway that has it: `dpip index use INDEX@URL`"
+    has_general_hint = False
 
     @classmethod
     def because(cls, cause: IpfsError, message: str, **details: Any) -> IndexUnavailable:
