@@ -1,8 +1,8 @@
-"""What the command asks the node, and its answers."""
+"""The messages between `dpip outdated` and the node: locked releases, and findings about them."""
 
 from __future__ import annotations
 
-from typing import Literal, NamedTuple, TypedDict
+from typing import Literal, NamedTuple, NotRequired, TypedDict
 
 from dpip.ipc.admin import AdminCommand, AdminQuery, RepeatableCommand
 
@@ -11,23 +11,25 @@ Kind = Literal[
 ]
 """An index lacks a release that is "deleted" or "missing"; only the first was seen listed there."""
 GONE_BAD = frozenset({"yanked", "deleted", "missing", "quarantined", "blocked", "foreign"})
+"""The kinds of findings that make the command fail."""
 NO_ANSWER = "its index does not answer"
 
 
-def page_url(index: str, name: str) -> str:
-    """Return the URL of a project's page on the index with a key in the catalog."""
-    return f"{index.partition('#')[0]}{name}/"
+def page_url(index_key: str, name: str) -> str:
+    """Return the URL of a project's page on an index, given the index's key in the catalog."""
+    root = index_key.partition("#")[0]
+    return f"{root}{name}/"
 
 
 class OtherIndex(NamedTuple):
     """An index that a project names, and that is not the node's own."""
 
     key: str
-    """Its key in the catalog."""
+    """The key of the index in the catalog: its root, marked if its certificate is not checked."""
     has_login: bool = False
-    """Whether the command sends it a login."""
+    """Whether the command sends the index a login."""
     why_not_asked: str | None = None
-    """With such a reason, the index gets no request, and what it may have is "unchecked"."""
+    """Why the index gets no request, if so. The releases that it may have are "unchecked"."""
 
 
 class LockedRelease(NamedTuple):
@@ -44,13 +46,13 @@ class LockedRelease(NamedTuple):
     indexes: tuple[OtherIndex, ...] = ()
     """Other indexes than the node's from which the release may come, in order."""
     is_on_default_index: bool = True
-    """Whether the node's own index comes after those."""
+    """Whether the node's own index is asked after the other `indexes`."""
     searches_all: bool = False
     """Whether the next index counts if one has the project, but not this release."""
     unknown_place: str | None = None
-    """A further place from which it may come, and which is no index that can be asked."""
+    """A further place from which the release may come, and which dpip cannot ask as an index."""
     is_local: bool = False
-    """Whether it comes from a path or a URL and not from an index, so that only rules apply."""
+    """Whether the release comes from a path or a URL, so that only the rules are checked."""
 
 
 class LockFinding(TypedDict):
@@ -63,6 +65,8 @@ class LockFinding(TypedDict):
     reason: str
     hint: str
     """How to move off a bad release. The node has one only if no other release would help."""
+    blocked_file: NotRequired[str]
+    """The name or the hash of the blocked file, if a block does not cover the whole release."""
 
 
 class PinFinding(LockFinding):
@@ -71,7 +75,7 @@ class PinFinding(LockFinding):
     file: str
     """The file that pins the release, or the environment in which it is `installed`."""
     installed: bool
-    """Whether it was found in an environment. Then `locked` is empty."""
+    """Whether the release was found in an environment. Then `locked` is empty."""
     indirect: bool
     """Whether it is known that the project needs the package only through another."""
 
@@ -80,11 +84,11 @@ class LockCheck(TypedDict):
     """The findings about some releases. They are complete only if no page is due."""
 
     findings: list[list[LockFinding]]
-    """Those of each release, in the order of the request."""
+    """The findings of each release, in the order of the request."""
     due: list[list[str]]
     """The pages of other indexes that the command has to request, each as index and name."""
     denied: dict[str, list[str]]
-    """The names that wait for the command's word on an index, which denies them without a login."""
+    """The names that each index has denied without a login. The command has to judge that index."""
     open_pages: dict[str, str]
     """The indexes that have shown a page without a login, each with the name of its project."""
 

@@ -1,4 +1,4 @@
-"""Has the node check releases, and does for it what only a command can: use the user's logins."""
+"""Sends releases to the node for a check, and helps it with the logins that only a command has."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from dpip.base.errors import DpipError
 from dpip.client.node.link import NodeLink
 from dpip.client.proxy.own_commands import HomeNode
 from dpip.features.watch.answers import CHECK_LOCKED
-from dpip.features.watch.findings import finding
+from dpip.features.watch.findings import release_finding
 from dpip.features.watch.logins import doubts_about
 from dpip.features.watch.other_indexes import request_pages
 from dpip.store.catalog.file_records import UNVERIFIED
@@ -47,11 +47,15 @@ class ReleaseCheck:
         self._logins = logins
         self._config = config
         self._confirms = confirms
-        self._since = time.time()
+        self._started_at = time.time()
         self._requested: dict[str, str] = {}
+        """By the URL of each page that was requested: what to report if the node lacks it."""
         self._doubts: dict[str, str] = {}
+        """By the root of an index: why its denials are not believed; "" if they are."""
         self._denied: dict[str, list[str]] = {}
+        """By the root of an index that is not yet judged: the names it denies without a login."""
         self._open_pages: dict[str, str] = {}
+        """By the root of an index: a project whose page it has shown without a login."""
 
     def findings_of(
         self, releases: Sequence[LockedRelease]
@@ -65,14 +69,14 @@ class ReleaseCheck:
                     batch = waiting[start : start + BATCH]
                     findings.update(zip(batch, self._check_batch(batch), strict=True))
                 # Only now, because the page of any release may prove that an index needs no login.
-                names = self._decide_denials()
-                waiting = [release for release in releases if release.name in names]
+                denied_names = self._judge_denying_indexes()
+                waiting = [release for release in releases if release.name in denied_names]
         except DpipError as error:
             if not findings:
                 raise
             # What was found before must not be lost.
             for release in releases:
-                findings.setdefault(release, [finding("unchecked", release, error.message)])
+                findings.setdefault(release, [release_finding("unchecked", release, error.message)])
         return findings
 
     @cached_property
@@ -86,7 +90,7 @@ class ReleaseCheck:
                 CHECK_LOCKED,
                 releases=releases,
                 requested=self._requested,
-                since=self._since,
+                since=self._started_at,
                 doubts=self._doubts,
                 confirms=self._confirms,
             )
@@ -95,13 +99,19 @@ class ReleaseCheck:
                 self._denied.setdefault(root, []).extend(denied)
             if not answer["due"]:
                 return answer["findings"]
-            for index in {index for index, _ in answer["due"]}:
-                names = {name for of_index, name in answer["due"] if of_index == index}
-                login = self._logins.get(index.removesuffix(UNVERIFIED), "")
-                self._requested |= request_pages(self._node, index, names, login)
+            self._request_due_pages(answer["due"])
 
-    def _decide_denials(self) -> set[str]:
-        """Decide on the indexes that have denied names without a login, and return those names."""
+    def _request_due_pages(self, due: Sequence[Sequence[str]]) -> None:
+        """Request pages through the node. Each is given as the key of an index and a name."""
+        names_by_index: dict[str, set[str]] = {}
+        for index_key, name in due:
+            names_by_index.setdefault(index_key, set()).add(name)
+        for index_key, names in names_by_index.items():
+            url_with_login = self._logins.get(index_key.removesuffix(UNVERIFIED))
+            self._requested |= request_pages(self._node, index_key, names, url_with_login)
+
+    def _judge_denying_indexes(self) -> set[str]:
+        """Judge the indexes that have denied names without a login, and return those names."""
         denied, self._denied = self._denied, {}
         if denied:
             self._doubts |= doubts_about(denied, self._open_pages, self._logins, self._node)

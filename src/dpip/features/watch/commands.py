@@ -1,9 +1,10 @@
-"""`dpip outdated`: reads the files, has the node check their releases, and keeps doing so."""
+"""`dpip outdated`: has the node check the releases in lock files, once or until Ctrl-C."""
 
 from __future__ import annotations
 
 import sys
 import time
+from operator import attrgetter
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -38,6 +39,7 @@ INTERVAL = 60.0
 It is shorter if `page_max_age` is."""
 GRACE = 60.0
 """Seconds for which a node stays as somebody has left it: stopped, or with other variables."""
+_FindingKey = tuple[str, ...]
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -57,7 +59,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 
 
 def run(args: argparse.Namespace) -> int:
-    """Print the findings; returns the exit code."""
+    """Print the findings, and return the exit code."""
     config = settings.load()
     watched = WatchedFiles(args.requirement, config)
     printer = FindingsPrinter(as_json=args.json, lists_all=args.verbose > 0)
@@ -73,7 +75,7 @@ def run(args: argparse.Namespace) -> int:
         findings += judge_copies(admin, copies, findings)
     printer.print_findings(findings, names_files=len(watched.locks) > 1)
     watched.note_omissions()
-    has_bad_release = any(found["kind"] in GONE_BAD for found in findings)
+    has_bad_release = any(finding["kind"] in GONE_BAD for finding in findings)
     if not has_bad_release:
         # The rules alone know of no yank and no deletion, so they give no all-clear.
         watched.require_pins()
@@ -81,7 +83,7 @@ def run(args: argparse.Namespace) -> int:
         print_result(None, summary(watched.locks, findings), as_json=False)
     if has_bad_release:
         return EXIT_GONE_BAD
-    has_unchecked = any(found["kind"] == "unchecked" for found in findings)
+    has_unchecked = any(finding["kind"] == "unchecked" for finding in findings)
     has_unread_lines = any(lock.has_unread_lines for lock in watched.locks.values())
     return EXIT_UNCHECKED if has_unchecked or has_unread_lines else 0
 
@@ -95,38 +97,41 @@ def _check(
     """
     check = ReleaseCheck(admin, watched.logins, config, confirms=confirms)
     by_release = check.findings_of(watched.releases)
-    findings = (
-        _with_file(found, path, lock)
-        for path, lock in watched.locks.items()
-        for release in sorted(lock.releases, key=lambda release: (release.name, release.version))
-        for found in by_release[release]
-    )
     # A file may pin a release several times, as for different platforms.
-    return list({_key(found): found for found in findings}.values())
+    by_key: dict[_FindingKey, PinFinding] = {}
+    for path, lock in watched.locks.items():
+        for release in sorted(lock.releases, key=attrgetter("name", "version")):
+            for finding in by_release[release]:
+                with_file = _with_file(finding, path, lock)
+                by_key[_key(with_file)] = with_file
+    return list(by_key.values())
 
 
-def _with_file(found: LockFinding, path: Path, lock: WatchedLock) -> PinFinding:
+def _with_file(finding: LockFinding, path: Path, lock: WatchedLock) -> PinFinding:
     """Add the file to a finding, and for a bad release the way to replace it there."""
-    hint = found["hint"]
-    if found["kind"] in GONE_BAD and not hint:
-        hint = advice_to_upgrade(path, found["name"], found["version"])
-    is_indirect = found["name"] in lock.indirect
-    return {**found, "hint": hint, "file": str(path), "installed": False, "indirect": is_indirect}
+    hint = finding["hint"]
+    if finding["kind"] in GONE_BAD and not hint:
+        hint = advice_to_upgrade(path, finding["name"], finding["version"])
+    is_indirect = finding["name"] in lock.indirect
+    return {**finding, "hint": hint, "file": str(path), "installed": False, "indirect": is_indirect}
 
 
-def _key(found: PinFinding) -> tuple[str, ...]:
-    return found["file"], found["kind"], found["name"], found["version"], found["locked"]
+def _key(finding: PinFinding) -> _FindingKey:
+    """Return what tells a finding from others. A new wording of its reason makes no new one."""
+    return finding["file"], finding["kind"], finding["name"], finding["version"], finding["locked"]
 
 
 class _FollowedNode:
-    """The node of a command that runs for days, and so must not keep others from replacing it."""
+    """The node that `--follow` asks. That runs for days, so others may stop or replace the node."""
 
     def __init__(self, config: Settings) -> None:
         self._config = config
         self._lost_at: float | None = None
+        """When another node than `_own`, or none, was first seen, by the monotonic clock."""
         self._own = self._ensure()
 
     def _ensure(self) -> Admin:
+        """Return a node with this command's settings, which is started if need be."""
         with users.unregistering(self._config.home):
             return Admin(self._config.home, ensure_current(self._config).node)
 
@@ -149,28 +154,31 @@ class _FollowedNode:
 def _follow(watched: WatchedFiles, config: Settings, printer: FindingsPrinter) -> None:
     """Print each finding when it appears, until the user ends the command."""
     node = _FollowedNode(config)
-    known: dict[tuple[str, ...], PinFinding] = {}
     watched.note_omissions()
-    version: str | None = None
-    failure: str | None = None
-    due = 0.0
+    reported: dict[_FindingKey, PinFinding] = {}
+    rules_version: str | None = None
+    last_failure: str | None = None
+    next_check_at = 0.0
     while True:
         try:
             admin = node.admin()
-            before, version = version, admin.get(RULES_VERSION)
-            if watched.reread() or version != before or time.monotonic() >= due:
+            earlier_version, rules_version = rules_version, admin.get(RULES_VERSION)
+            has_changed = watched.reread() or rules_version != earlier_version
+            if has_changed or time.monotonic() >= next_check_at:
                 with users.unregistering(config.home):
                     findings = _check(admin, watched, config, confirms=False)
                     copies = installed_copies(config.home, watched.paths)
                     findings += judge_copies(admin, copies, findings)
-                new = [found for found in findings if _key(found) not in known]
+                new = [finding for finding in findings if _key(finding) not in reported]
                 printer.print_findings(new, names_files=len(watched.locks) > 1)
-                known = _still_known(known, findings)
-                due, failure = time.monotonic() + min(INTERVAL, config.page_max_age), None
+                reported = _still_reported(reported, findings)
+                next_check_at = time.monotonic() + min(INTERVAL, config.page_max_age)
+                last_failure = None
         except DpipError as error:
-            if error.message != failure:
+            if error.message != last_failure:
                 sys.stderr.write(f"warning: {error.message}; dpip keeps trying\n")
-            due, failure = 0.0, error.message
+            last_failure = error.message
+            next_check_at = 0.0
         _pause()
 
 
@@ -178,11 +186,11 @@ def _pause() -> None:
     time.sleep(POLL)
 
 
-def _still_known(
-    known: dict[tuple[str, ...], PinFinding], findings: Sequence[PinFinding]
-) -> dict[tuple[str, ...], PinFinding]:
+def _still_reported(
+    reported: dict[_FindingKey, PinFinding], findings: Sequence[PinFinding]
+) -> dict[_FindingKey, PinFinding]:
     """Return the findings that count as reported from now on."""
     # An outage does not end what was reported, or that would be reported again afterwards.
-    unchecked = {found["name"] for found in findings if found["kind"] == "unchecked"}
-    kept = {key: found for key, found in known.items() if found["name"] in unchecked}
-    return kept | {_key(found): found for found in findings}
+    unchecked = {finding["name"] for finding in findings if finding["kind"] == "unchecked"}
+    kept = {key: finding for key, finding in reported.items() if finding["name"] in unchecked}
+    return kept | {_key(finding): finding for finding in findings}

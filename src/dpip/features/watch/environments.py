@@ -29,53 +29,54 @@ def installed_copies(home: Path, files: Iterable[Path]) -> list[Copy]:
 
     This also records the environments, so that `dpip rules who-has` searches them.
     """
-    beside = [Path(venv_in(file.parent)) for file in files]
-    environments = remember_environments(home, [*used_environments((), os.environ), *beside])
+    beside_files = [Path(venv_in(file.parent)) for file in files]
+    environments = remember_environments(home, [*used_environments((), os.environ), *beside_files])
     return copies_in(sorted(environments))
 
 
 def judge_copies(
-    admin: Admin, copies: Sequence[Copy], of_files: Sequence[PinFinding]
+    admin: Admin, copies: Sequence[Copy], file_findings: Sequence[PinFinding]
 ) -> list[PinFinding]:
-    """Return a finding for each copy that breaks a rule, unless one `of_files` says so already."""
+    """Return a finding for each copy that breaks a rule, unless `file_findings` have it."""
     try:
         judgements = NodeJudge(admin).examine(copies, seen_at={}, are_new=False)
     except DpipError as error:
-        return [_finding("unchecked", copy, error.message) for copy in copies]
+        return [_about_copy("unchecked", copy, error.message) for copy in copies]
     reported = {
-        (found["name"], found["version"])
-        for found in of_files
-        if found["kind"] in {"blocked", "quarantined"}
+        (finding["name"], finding["version"])
+        for finding in file_findings
+        if finding["kind"] in {"blocked", "quarantined"}
     }
     findings = [
-        _of_judgement(judgement)
+        _finding_for(judgement)
         for judgement in judgements
         if (judgement.copy.project, judgement.copy.version) not in reported
     ]
-    return sorted(findings, key=lambda found: found["name"])
+    return sorted(findings, key=lambda finding: finding["name"])
 
 
-def _of_judgement(judgement: Judgement) -> PinFinding:
+def _finding_for(judgement: Judgement) -> PinFinding:
+    """Return the finding for a copy that the node has judged to break a rule, or cannot judge."""
     copy, message = judgement.copy, judgement.message
     if judgement.fault is Fault.UNCHECKED:
-        return _finding(
+        return _about_copy(
             "unchecked", copy, f"its file is unknown, so it may be subject to {message}"
         )
     if judgement.fault is Fault.FOREIGN:
-        return _finding("foreign", copy, message, "uninstall it, and install it through dpip")
+        return _about_copy("foreign", copy, message, "uninstall it, and install it through dpip")
     other_release = shlex.quote(f"{copy.project}!={copy.version}")
     hint = f"uninstall it, or replace it, as with `dpip install {other_release}`"
-    return _finding("blocked", copy, message, hint)
+    return _about_copy("blocked", copy, message, hint)
 
 
-def _finding(kind: Kind, copy: Copy, reason: str, hint: str = "") -> PinFinding:
+def _about_copy(kind: Kind, copy: Copy, reason: str, hint: str | None = None) -> PinFinding:
     return {
         "kind": kind,
         "name": copy.project,
         "version": copy.version,
         "locked": "",
         "reason": reason,
-        "hint": hint,
+        "hint": hint or "",
         "file": str(shown_path(Path(copy.place))),
         "installed": True,
         "indirect": False,

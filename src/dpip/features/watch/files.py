@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from contextlib import suppress
+from enum import IntEnum
 from functools import cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -18,7 +19,8 @@ from dpip.features.prefetch.reading.files import RemoteIncludes, files_of
 from dpip.features.prefetch.reading.needs import LocalProject
 from dpip.features.prefetch.reading.search import projects_in
 from dpip.features.prefetch.reading.unread import is_never_read
-from dpip.features.watch.locks import WatchedLock, read_locked, unknown_kind
+from dpip.features.watch.locks import WatchedLock, read_locked
+from dpip.features.watch.pins import unknown_kind
 from dpip.projects import conda
 from dpip.projects.files import ProjectFiles
 from dpip.projects.reader import is_project
@@ -29,63 +31,81 @@ from dpip.tools.files import PROJECT_FILE
 from dpip.tools.pipenv import PIPENV
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterable, Sequence
 
     from dpip.features.watch.answers import LockedRelease
     from dpip.settings import Settings
 
 STANDARD_INPUT = Path("-")
 _USUAL_NAME = "requirements.txt"
-_FOLDER = "requirements"
+_SUBFOLDER = "requirements"
+"""The folder of a project that is searched too, as for requirements/dev.txt."""
+
+
+class _Rank(IntEnum):
+    """The kinds of files. A pin that several files have counts for the first kind."""
+
+    LOCK = 1
+    REQUIREMENTS = 2
+    PROJECT = 3
+    """A file such as pyproject.toml."""
 
 
 def _project_folder() -> Path:
-    """Return the folder of the nearest project, from the current one; else the current one."""
-    names = (*(tool.lock_name for tool in TOOLS if tool.lock_format), PROJECT_FILE, _USUAL_NAME)
-    marker = next(filter(os.path.isfile, upwards(Path.cwd(), *names)), None)
-    return Path(os.path.relpath(marker.parent)) if marker else Path()
+    """Return the nearest folder upwards that has a project; else the current one."""
+    lock_names = [tool.lock_name for tool in TOOLS if tool.lock_format]
+    for path in upwards(Path.cwd(), *lock_names, PROJECT_FILE, _USUAL_NAME):
+        if os.path.isfile(path):  # noqa: PTH113 - unlike pathlib's, it raises no error
+            return Path(os.path.relpath(path.parent))
+    return Path()
 
 
 def _files_of_project(root: Path) -> list[Path]:
-    """Return the files that name packages in a project's own folders, in the order of `_rank`."""
+    """Return the files that name packages in a project's own folders, lock files first."""
     folders = [root, Path()]
     with suppress(UsageError):  # An invalid file is reported when it is read.
         members = ProjectFolder(root, ProjectFiles()).member_folders
         folders += (Path(os.path.relpath(member)) for member in members)
-    folders += [folder / _FOLDER for folder in folders]
+    folders += [folder / _SUBFOLDER for folder in folders]
     # For a member of a workspace, this finds the lock file at the root.
-    found = (project.path for project in projects_in(dict.fromkeys(folders)))
+    candidates = (project.path for project in projects_in(dict.fromkeys(folders)))
     # dpip cannot read a Pipfile without its lock file, which matters only if it may pin something.
-    paths = [path for path in found if path.name != PIPENV.project_file or "==" in text_of(path)]
+    paths = [
+        path for path in candidates if path.name != PIPENV.project_file or "==" in text_of(path)
+    ]
     return sorted(paths, key=lambda path: (_rank(path), path.name != _USUAL_NAME))
 
 
-def _rank(path: Path) -> int:
-    """Return 0 for a lock file, 1 for requirements, and 2 for a file such as pyproject.toml."""
+def _rank(path: Path) -> _Rank:
     if is_lock(path.name):
-        return 0
-    return 2 if is_project(path) else 1
+        return _Rank.LOCK
+    return _Rank.PROJECT if is_project(path) else _Rank.REQUIREMENTS
 
 
 def _without_repeated_pins(locks: dict[Path, WatchedLock]) -> dict[Path, WatchedLock]:
-    """Leave out the pins that a file of a lower rank has too, and the files that add nothing.
+    """Leave out the pins that a file of an earlier `_Rank` has too, and the files that add nothing.
 
     Requirements are often exported from a lock file, which also knows the index of each package.
     """
-    ranks: dict[tuple[str, str], int] = {}
+    first_ranks: dict[tuple[str, str], _Rank] = {}
     remaining = {}
     for path, lock in locks.items():
         rank = _rank(path)
+        own_releases = []
         for release in lock.releases:
-            ranks.setdefault((release.name, release.version), rank)
-        own = [release for release in lock.releases if ranks[release.name, release.version] == rank]
-        if own or lock.has_unread_lines or is_lock(path.name):
-            remaining[path] = lock._replace(releases=own)
+            first_rank = first_ranks.setdefault((release.name, release.version), rank)
+            if first_rank == rank:
+                own_releases.append(release)
+        if own_releases or lock.has_unread_lines or is_lock(path.name):
+            remaining[path] = lock._replace(releases=own_releases)
     return remaining
 
 
 def _read_stream(stream: Path, location: str) -> bytes:
-    """Return the bytes of standard input or of a pipe. Raises OSError and ValueError."""
+    """Return the bytes of standard input or of a pipe. Raises OSError and ValueError.
+
+    `location` is what a reader asks for. It may also be a file that the stream includes.
+    """
     if location != str(stream):
         raise ValueError("it is no regular file")
     if stream == STANDARD_INPUT:
@@ -97,7 +117,7 @@ def _read_stream(stream: Path, location: str) -> bytes:
 
 
 class WatchedFiles:
-    """The releases in the `named` files; without any, in the project's. Raises UsageError."""
+    """The files that the user has `named`, or else the project's own. Raises UsageError."""
 
     def __init__(self, named: Sequence[Path], config: Settings) -> None:
         self._are_named = bool(named)
@@ -106,8 +126,10 @@ class WatchedFiles:
         self._config = config
         # A pipe can be read only once.
         self._read_stream = cache(_read_stream)
-        self._states: dict[Path, object] = {}
-        self._last_seen: dict[Path, object] = {}
+        self._states_when_read: dict[Path, object] = {}
+        """The state of each file on the disk, with those that it includes, when it was read."""
+        self._states_last_seen: dict[Path, object] = {}
+        """The states of these files at the last call of `reread`."""
         self.locks = self._read()
         """The files that have something to check."""
 
@@ -140,13 +162,17 @@ class WatchedFiles:
                 sys.stderr.write(f"{printable(line)}\n")
 
     def reread(self) -> bool:
-        """Return whether a file has changed. An invalid one, as during a merge, changes nothing."""
-        states: dict[Path, object] = {path: file_state(str(path)) for path in self._states}
-        before, self._last_seen = self._last_seen, states
+        """Read the files again if one has changed, and return whether one has.
+
+        If a file has become invalid, as during a merge, its earlier contents stay.
+        """
+        states = _states_of(self._states_when_read)
         # A file that is still being written may be valid, and end in `lamp==1` for `lamp==1.10`.
-        if states == self._states or states != before:
+        has_settled = states == self._states_last_seen
+        self._states_last_seen = states
+        if states == self._states_when_read or not has_settled:
             return False
-        self._states = states
+        self._states_when_read = states
         try:
             self.locks = self._read()
         except UsageError as error:
@@ -156,14 +182,16 @@ class WatchedFiles:
         return True
 
     def _read(self) -> dict[Path, WatchedLock]:
-        states: dict[Path, object] = {path: file_state(str(path)) for path in self.paths}
+        """Read all files, and note their states on the disk."""
+        states_before = _states_of(self.paths)
         readers = {path: self._reader_of(path) for path in self.paths}
         locks = self._read_named(readers) if self._are_named else self._read_found(readers)
         included = (path for reader in readers.values() for path in reader.texts)
-        self._states = {path: file_state(str(path)) for path in included} | states
+        self._states_when_read = _states_of(included) | states_before
         return locks
 
     def _reader_of(self, path: Path) -> ProjectFiles:
+        """Return what reads a file, and the files that it includes."""
         if conda.is_environment_file(path):
             project = LocalProject(path, Path(), is_named=self._are_named)
             return files_of(project, RemoteIncludes(offline=self._config.offline))
@@ -172,6 +200,7 @@ class WatchedFiles:
         return ProjectFiles()
 
     def _read_named(self, readers: dict[Path, ProjectFiles]) -> dict[Path, WatchedLock]:
+        """Read the files that the user has named. Each must be a lock file, or pin something."""
         locks = {}
         for path, reader in readers.items():
             if is_never_read(path):
@@ -193,10 +222,21 @@ class WatchedFiles:
                 if is_lock(path.name):
                     raise
                 errors.append(error)
-                locks[path] = WatchedLock([], {}, set(), [error.message], has_unread_lines=True)
+                locks[path] = WatchedLock(
+                    releases=[],
+                    logins={},
+                    indirect=set(),
+                    omissions=[error.message],
+                    has_unread_lines=True,
+                )
         if errors and not any(lock.releases for lock in locks.values()):
             raise errors[0]
         return _without_repeated_pins(locks)
+
+
+def _states_of(paths: Iterable[Path]) -> dict[Path, object]:
+    """Return for each file a value that changes when the file does."""
+    return {path: file_state(str(path)) for path in paths}
 
 
 def _is_pipe(path: Path) -> bool:

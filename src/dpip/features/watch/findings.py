@@ -1,4 +1,4 @@
-"""What a page says about a locked release. Pure."""
+"""Makes the findings about a locked release from the files on a page, without any I/O."""
 
 from __future__ import annotations
 
@@ -19,21 +19,21 @@ if TYPE_CHECKING:
     from dpip.store.catalog.tombstones import Tombstone
 
 
-def finding(kind: Kind, locked: LockedRelease, reason: str = "", version: str = "") -> LockFinding:
-    """Return a finding about a locked release, or about another `version` of its project."""
+def release_finding(kind: Kind, locked: LockedRelease, reason: str | None = None) -> LockFinding:
+    """Return a finding about a locked release. It is sent as JSON, so a missing text is empty."""
     return {
         "kind": kind,
         "name": locked.name,
-        "version": version or locked.version,
+        "version": locked.version,
         "locked": locked.version,
-        "reason": reason,
+        "reason": reason or "",
         "hint": "",
     }
 
 
-def project_finding(kind: Kind, locked: LockedRelease, reason: str = "") -> LockFinding:
+def project_finding(kind: Kind, locked: LockedRelease, reason: str | None = None) -> LockFinding:
     """Return a finding that holds for all releases of a project, so that no upgrade helps."""
-    return {**finding(kind, locked, reason), "hint": "use another package"}
+    return {**release_finding(kind, locked, reason), "hint": "use another package"}
 
 
 def files_of(locked: LockedRelease, files: Iterable[File]) -> list[File]:
@@ -46,10 +46,12 @@ def is_of_release(locked: LockedRelease, filename: str) -> bool:
     release = release_of(filename)
     if release is None:
         return False
-    return Version(locked.version) in {release[1], Version(release[1].public)}
+    _, version = release
+    return Version(locked.version) in {version, Version(version.public)}
 
 
 def _is_locked_file(locked: LockedRelease, filename: str, sha256: str | None) -> bool:
+    """Return whether a file has the locked version, and no hash that the lock excludes."""
     has_other_hash = bool(locked.hashes and sha256) and sha256 not in locked.hashes
     return not has_other_hash and is_of_release(locked, filename)
 
@@ -57,7 +59,7 @@ def _is_locked_file(locked: LockedRelease, filename: str, sha256: str | None) ->
 def yank_of(locked: LockedRelease, files: Sequence[File]) -> LockFinding | None:
     """Return a finding if all the files of the release are yanked."""
     is_yanked = all(file.yanked is not None for file in files)
-    return finding("yanked", locked, files[0].yanked or "") if is_yanked else None
+    return release_finding("yanked", locked, files[0].yanked) if is_yanked else None
 
 
 def absence_of(
@@ -65,38 +67,44 @@ def absence_of(
 ) -> LockFinding:
     """Return the finding for a release that an index lacks.
 
-    `listed` are the project's files there, or None if the index denies its name. `tombstones` are
-    those of the project on that index.
+    `listed` are the project's files there, or None if the index denies its name. `tombstones`
+    record the files of the project that have left that index.
     """
-    for tombstone in tombstones:
-        sha256 = tombstone.key if len(tombstone.key) == SHA256_HEX else None
-        was_on_this_index = tombstone.circumstance is Circumstance.NONE
-        if was_on_this_index and _is_locked_file(locked, tombstone.filename, sha256):
-            if listed is None:
-                return project_finding("deleted", locked)
-            return finding("deleted", locked)
+    if any(_was_locked_file(locked, tombstone) for tombstone in tombstones):
+        if listed is None:
+            return project_finding("deleted", locked)
+        return release_finding("deleted", locked)
     if listed is None:
-        missing = finding("missing", locked, "it shows no project of that name")
+        missing = release_finding("missing", locked, "it shows no project of that name")
         return {**missing, "hint": "check the name, and your login if the index needs one"}
     if any(is_of_release(locked, file.filename) for file in listed):
-        missing = finding("missing", locked, "its files of that version have other hashes")
+        missing = release_finding("missing", locked, "its files of that version have other hashes")
         return {**missing, "hint": "find out which hash is right before you change the pin"}
-    return finding("missing", locked)
+    return release_finding("missing", locked)
+
+
+def _was_locked_file(locked: LockedRelease, tombstone: Tombstone) -> bool:
+    """Return whether a tombstone shows that this very index has listed a file of the release."""
+    sha256 = tombstone.key if len(tombstone.key) == SHA256_HEX else None
+    was_on_this_index = tombstone.circumstance is Circumstance.NONE
+    return was_on_this_index and _is_locked_file(locked, tombstone.filename, sha256)
 
 
 def newer_release(locked: LockedRelease, files: Iterable[File]) -> LockFinding | None:
     """Return the newest release that an upgrade could take, unless that is the locked one."""
-    have = Version(Version(locked.version).public)
-    versions = [
-        Version(release[1].public)
-        for file in files
-        if (release := release_of(file.filename))
-        and release[1] > have
-        and (have.is_prerelease or not release[1].is_prerelease)
-        and _is_within_limits(locked, file)
-    ]
-    newest = max(versions, default=have)
-    return finding("released", locked, version=str(newest)) if newest > have else None
+    # Without local parts, because 2.3+cpu is no news for 2.3.
+    current = newest = Version(Version(locked.version).public)
+    for file in files:
+        release = release_of(file.filename)
+        if release is None:
+            continue
+        _, version = release
+        is_wanted = current.is_prerelease or not version.is_prerelease
+        if version > newest and is_wanted and _is_within_limits(locked, file):
+            newest = max(newest, Version(version.public))
+    if newest == current:
+        return None
+    return {**release_finding("released", locked), "version": str(newest)}
 
 
 def _is_within_limits(locked: LockedRelease, file: File) -> bool:

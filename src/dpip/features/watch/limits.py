@@ -22,13 +22,16 @@ def oldest_python(project: UserProject) -> str | None:
     """Return the oldest Python that a project supports, or else the oldest that it is used with."""
     if project.python.clauses:
         return next(iter(project.python.oldest_and_newest), None)
-    if of_conda := conda.pythons_of(project.path):
-        return whole_version(of_conda[0])
+    if conda_pythons := conda.pythons_of(project.path):
+        return whole_version(conda_pythons[0])
     folder = working_directory(project.path)
     versions = [in_version_file(folder), local_version(folder)]
-    if active := os.environ.get("VIRTUAL_ENV"):
-        versions.append(local_version(Path(active).parent, Path(active).name))
-    return min(map(whole_version, filter(None, versions)), key=Version, default=None)
+    if active_environment := os.environ.get("VIRTUAL_ENV"):
+        versions.append(
+            local_version(Path(active_environment).parent, Path(active_environment).name)
+        )
+    known = [whole_version(version) for version in versions if version]
+    return min(known, key=Version, default=None)
 
 
 def uploaded_before(project: UserProject, name: str) -> float | None:

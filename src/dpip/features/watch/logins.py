@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 
 class IndexLogins(NamedTuple):
-    """What the indexes of a file get. Both tables have the roots of indexes as their keys."""
+    """The logins for the indexes of one file. Both tables are keyed by the roots of indexes."""
 
     urls: dict[str, str]
     """The URLs with credentials."""
@@ -48,22 +48,28 @@ def index_logins(
     """
     logins = credentials_in_variables(project.path.absolute().parent, os.environ)
     logins |= needs.credentials
-    known, roots = dict(needs.known_logins), set()
+    # The indexes for which the project shows that they need a login.
+    needed_logins = dict(needs.known_logins)
+    roots = set()
     for written in (*sorted(urls), *(index.url for index in project.indexes.declared)):
         url = expand_variables(written, os.environ) if is_named else written
         if (root := index_root(url)) is None:
             continue
         roots.add(root)
-        if "${" not in url and (login := split_credentials(url)[1]):
-            known.pop(root, None)
-            logins[root] = Login(*login, logins.get(root, Login()).authenticate)
-        elif "${" in url and root in known and not is_named:
+        has_variable = "${" in url
+        if not has_variable and (user_and_password := split_credentials(url)[1]):
+            needed_logins.pop(root, None)
+            earlier = logins.get(root, Login())
+            logins[root] = Login(*user_and_password, earlier.authenticate)
+        elif has_variable and root in needed_logins and not is_named:
             hint = f"if you trust it, run `dpip outdated -r {project.path}`"
-            known[root] = known[root]._replace(hint=hint)
+            needed_logins[root] = needed_logins[root]._replace(hint=hint)
     with_logins = {root: login.url_of(root) for root, login in logins.items()}
-    guard, why_not_asked = login_guard(settings, known_logins=known), {}
+    guard = login_guard(settings, known_logins=needed_logins)
+    why_not_asked = {}
     for root in roots:
-        if error := guard.missing_login(root, Credentials([with_logins.get(root, root)])):
+        credentials = Credentials([with_logins.get(root, root)])
+        if error := guard.missing_login(root, credentials):
             why_not_asked[root] = f"{error.message}; {error.hint}"
     return IndexLogins(with_logins, why_not_asked)
 
@@ -74,9 +80,11 @@ def doubts_about(
     logins: Mapping[str, str],
     node: HomeNode,
 ) -> dict[str, str]:
-    """Return for each index that has denied names without a login why it is not believed, or "".
+    """Return why each index that has denied names without a login is not believed.
 
-    `open_pages` has the indexes that have shown a page without a login, with its project.
+    The result is sent to the node, and has "" for an index that is believed. All tables are keyed
+    by the roots of indexes: `denied` has the names that each has denied, `open_pages` a project
+    that it has shown without a login, and `logins` its URL with credentials.
     """
     guard = login_guard(node.settings, node_url=node.url)
     for root, name in open_pages.items():

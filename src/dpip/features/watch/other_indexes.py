@@ -29,52 +29,65 @@ if TYPE_CHECKING:
 _HEADERS = {"Accept": ACCEPT, "Cache-Control": "max-age=0"}
 """The node has found these pages due, so it must not answer from its store."""
 AT_ONCE = 8
+"""Number of pages that are requested at the same time."""
 SLOW_FAILURE = 3.0
 """Seconds. After such a failure the other pages are skipped, because hundreds of time-outs would
 hold back the report of a block. A quick one may be about one project alone."""
 
 
-def request_pages(node: HomeNode, index: str, names: Collection[str], login: str) -> dict[str, str]:
-    """Return by the URL of each page what to report if the node has not stored it.
+def request_pages(
+    node: HomeNode, index_key: str, names: Collection[str], url_with_login: str | None
+) -> dict[str, str]:
+    """Request the pages of some projects from the index with a key in the catalog.
 
-    `index` is a key in the catalog, and `login` its URL with credentials, or "".
+    The result maps the URL of each page to what is reported if the node has not stored it.
     """
-    root, connection = index.removesuffix(UNVERIFIED), connection_settings()
-    if root == index:
+    root, connection = index_key.removesuffix(UNVERIFIED), connection_settings()
+    if not index_key.endswith(UNVERIFIED):
         connection = connection._replace(trusted_hosts=())
-    # With `offline`, it does not ask on which hosts the files are. None is downloaded.
+    # With `offline`, the relay does not ask on which hosts the files are. None is downloaded.
     relay = OwnRelay(node, connection, [root], offline=True)
-    failures: list[str] = []
-
-    def stay_on_index(_response: Response, target: str) -> None:
-        # The node has stored the redirect. Whether its target may hear the name is decided later.
-        if not is_in_index(target, root):
-            raise BadAnswer(f"{root} redirects to another place")
-
-    def request(url: str) -> str:
-        if failures:
-            return failures[0]
-        start = time.monotonic()
-        try:
-            with transport.send(Request(url, _HEADERS, check_redirect=stay_on_index)) as response:
-                is_stale = "warning" in response.headers
-                reason = NO_ANSWER if is_stale else _reason_of(response.status, root)
-                if response.status < 500 and not is_stale:
-                    return reason
-        except DpipError as error:
-            reason = error.message
-        if time.monotonic() - start >= SLOW_FAILURE:
-            failures.append(reason)
-        return reason
-
-    urls = [page_url(index, name) for name in names]
-    with closing(Transport([login or root], connection, attempts=1, relay=relay)) as transport:
-        reasons = in_parallel([partial(request, url) for url in urls], AT_ONCE)
+    urls = [page_url(index_key, name) for name in names]
+    transport = Transport([url_with_login or root], connection, attempts=1, relay=relay)
+    with closing(transport):
+        requests = _PageRequests(transport, root)
+        reasons = in_parallel([partial(requests.send, url) for url in urls], AT_ONCE)
     return dict(zip(urls, reasons, strict=True))
 
 
+class _PageRequests:
+    """The requests to the index at `root`. They end after a slow failure."""
+
+    def __init__(self, transport: Transport, root: str) -> None:
+        self._transport = transport
+        self._root = root
+        self._slow_failure: str | None = None
+
+    def send(self, url: str) -> str:
+        """Request a page, and return what is reported if the node has not stored it."""
+        if self._slow_failure is not None:
+            return self._slow_failure
+        started_at = time.monotonic()
+        request = Request(url, _HEADERS, check_redirect=self._stay_on_index)
+        try:
+            with self._transport.send(request) as response:
+                is_stale = "warning" in response.headers
+                reason = NO_ANSWER if is_stale else _reason_of(response.status, self._root)
+                has_failed = is_stale or response.status >= 500
+        except DpipError as error:
+            reason, has_failed = error.message, True
+        if has_failed and time.monotonic() - started_at >= SLOW_FAILURE:
+            self._slow_failure = self._slow_failure or reason
+        return reason
+
+    def _stay_on_index(self, _response: Response, target: str) -> None:
+        # The node has stored the redirect. Whether its target may hear the name is decided later.
+        if not is_in_index(target, self._root):
+            raise BadAnswer(f"{self._root} redirects to another place")
+
+
 def _reason_of(status: int, root: str) -> str:
-    """Return why the node has not stored a response."""
+    """Return why the node would not have stored a response with this status."""
     if status == 200:
         return f"{root} {NOT_A_PAGE}"
     if status in {502, 503, 504}:  # These may be the node's own.

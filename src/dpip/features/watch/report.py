@@ -19,9 +19,9 @@ if TYPE_CHECKING:
     from dpip.features.watch.locks import WatchedLock
 
 MAX_INDIRECT = 3
-"""Number of indirect dependencies that the line about their news names."""
+"""How many indirect dependencies with newer releases are named in their common line."""
 _STATES = {"quarantined": "in quarantine", "missing": "not on the index"}
-"""The words for the kinds of findings that are no plain word themselves."""
+"""What a release "is", for the kinds of findings whose own name does not fit that sentence."""
 
 
 class FindingsPrinter(NamedTuple):
@@ -31,17 +31,20 @@ class FindingsPrinter(NamedTuple):
     lists_all: bool
 
     def print_findings(self, findings: Sequence[PinFinding], *, names_files: bool) -> None:
-        """Print one object for each finding, or else paragraphs. Direct dependencies come first."""
-        findings = sorted(findings, key=lambda found: (found["installed"], found["indirect"]))
-        bad = [found for found in findings if found["kind"] in GONE_BAD]
-        unchecked = [found for found in findings if found["kind"] == "unchecked"]
-        news = [found for found in findings if found["kind"] == "released"]
+        """Print one object for each finding, or else paragraphs. Direct dependencies come first.
+
+        With `names_files`, each line begins with the file that pins the release.
+        """
+        findings = sorted(findings, key=lambda finding: (finding["installed"], finding["indirect"]))
+        bad = [finding for finding in findings if finding["kind"] in GONE_BAD]
+        unchecked = [finding for finding in findings if finding["kind"] == "unchecked"]
+        news = [finding for finding in findings if finding["kind"] == "released"]
         if self.as_json:
-            for found in (*bad, *unchecked, *news):
-                print_result(found, as_json=True)
+            for finding in (*bad, *unchecked, *news):
+                print_result(finding, as_json=True)
         else:
             paragraphs = (
-                [_place(found, names_files=names_files) + _describe_bad(found) for found in bad],
+                [_describe_bad(finding, names_files=names_files) for finding in bad],
                 list(_describe_unchecked(unchecked, names_files=names_files)),
                 list(self._describe_news(news, names_files=names_files)),
             )
@@ -50,43 +53,47 @@ class FindingsPrinter(NamedTuple):
         sys.stdout.flush()
 
     def _describe_news(self, news: Sequence[PinFinding], *, names_files: bool) -> Iterator[str]:
-        others = set()
-        for found in news:
-            if found["indirect"] and not self.lists_all:
-                others.add(found["name"])
+        """Yield a line for each newer release, and one for all indirect dependencies."""
+        indirect_names = set()
+        for finding in news:
+            if finding["indirect"] and not self.lists_all:
+                indirect_names.add(finding["name"])
             else:
-                release = f"{found['name']} {found['version']}"
-                place = _place(found, names_files=names_files)
-                yield f"{place}{release} is released (locked: {found['locked']})"
-        if others:
-            names = short_list(sorted(others), MAX_INDIRECT)
+                release = f"{finding['name']} {finding['version']}"
+                place = _place(finding, names_files=names_files)
+                yield f"{place}{release} is released (locked: {finding['locked']})"
+        if indirect_names:
+            names = short_list(sorted(indirect_names), MAX_INDIRECT)
             yield f"Indirect dependencies with newer releases: {names} (-v lists them)"
 
 
-def _place(found: PinFinding, *, names_files: bool) -> str:
+def _place(finding: PinFinding, *, names_files: bool) -> str:
     """Return the start of a finding's line. It is empty for a pin in the only file."""
-    if found["installed"]:
-        return f"installed in {found['file']}: "
-    return f"{found['file']}: " if names_files else ""
+    if finding["installed"]:
+        return f"installed in {finding['file']}: "
+    return f"{finding['file']}: " if names_files else ""
 
 
-def _describe_bad(found: PinFinding) -> str:
-    if found["installed"]:
+def _describe_bad(finding: PinFinding, *, names_files: bool) -> str:
+    """Return the line about a release that has gone bad, with the reason and the way out."""
+    place, reason = _place(finding, names_files=names_files), finding["reason"]
+    if finding["installed"]:
         # The node's judgement is a whole sentence.
-        return f"{found['reason']}; {found['hint']}"
-    state = _STATES.get(found["kind"], found["kind"])
-    # A block's reason begins with who has made it.
-    separator = " " if found["reason"].startswith("by ") else ": "
-    reason = separator + found["reason"] if found["reason"] else ""
-    return f"{found['name']} {found['version']} is {state}{reason}; {found['hint']}"
+        return f"{place}{reason}; {finding['hint']}"
+    state = _STATES.get(finding["kind"], finding["kind"])
+    if finding["kind"] == "blocked" and "blocked_file" not in finding:
+        state += f" {reason}"  # It says by whom.
+    elif reason:
+        state += f": {reason}"
+    return f"{place}{finding['name']} {finding['version']} is {state}; {finding['hint']}"
 
 
 def _describe_unchecked(findings: Iterable[PinFinding], *, names_files: bool) -> Iterator[str]:
     """Yield a line for each place and reason, so that an outage takes one line."""
     releases: dict[tuple[str, str], list[str]] = {}
-    for found in findings:
-        key = _place(found, names_files=names_files), found["reason"]
-        releases.setdefault(key, []).append(f"{found['name']} {found['version']}")
+    for finding in findings:
+        key = _place(finding, names_files=names_files), finding["reason"]
+        releases.setdefault(key, []).append(f"{finding['name']} {finding['version']}")
     for (place, reason), names in releases.items():
         yield f"{place}{short_list(names)} could not be checked: {reason}"
 
@@ -94,11 +101,12 @@ def _describe_unchecked(findings: Iterable[PinFinding], *, names_files: bool) ->
 def summary(locks: Mapping[Path, WatchedLock], findings: Iterable[PinFinding]) -> str:
     """Return the last line, which says how many of the pinned packages were checked."""
     names = {release.name for lock in locks.values() for release in lock.releases}
-    of_files = (found for found in findings if not found["installed"])
-    unchecked = {found["name"] for found in of_files if found["kind"] == "unchecked"}
+    about_pins = (finding for finding in findings if not finding["installed"])
+    unchecked = {finding["name"] for finding in about_pins if finding["kind"] == "unchecked"}
     count = counted(len(names), "package")
     if unchecked:
         count = f"{len(names - unchecked):,} of {count}"
-    read = [path for path, lock in locks.items() if lock.releases or not lock.has_unread_lines]
-    files = ["standard input" if path == STANDARD_INPUT else str(path) for path in read or locks]
+    readable = [path for path, lock in locks.items() if lock.releases or not lock.has_unread_lines]
+    paths = readable or list(locks)
+    files = ["standard input" if path == STANDARD_INPUT else str(path) for path in paths]
     return printable(f"Checked {count} in {short_list(files)}")
