@@ -12,7 +12,7 @@ from dpip.projects.model import DEV_GROUP, PartSelection
 from dpip.projects.reader import dependencies_of
 from dpip.projects.setuptools_files import DynamicProject
 from dpip.projects.workspace import UV
-from dpip.resolver.formats.read_locks import Parts
+from dpip.resolver.formats.lock_parts import Parts
 from dpip.simple.names import normalize
 from dpip.tools.files import table
 

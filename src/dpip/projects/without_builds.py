@@ -58,7 +58,7 @@ from dpip.simple.names import wheel_name
 
 if TYPE_CHECKING:
     from dpip.projects.inputs import ProjectInputs
-    from dpip.resolver.formats.read_locks import Parts
+    from dpip.resolver.formats.lock_parts import Parts
     from dpip.resolver.markers.environment import Target
 
 __all__ = [

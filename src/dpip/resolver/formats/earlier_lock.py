@@ -36,6 +36,13 @@ from dpip.resolver.search.request import ExpectedPin
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Iterator, Mapping
 
+    from dpip.resolver.search.request import UserRequirement
+
+_VIA_PROJECT = re.compile(r"(?m)#(?: via |   )([\w.-]+)$")
+"""A project in the comment `# via lamp`, or in a line `#   lamp` below `# via`."""
+_REVISION = re.compile(f"{re.escape(REVISION_COMMENT)}(.*)")
+"""The comment with the branch or tag that a commit is from."""
+
 
 class EarlierPin(msgspec.Struct, frozen=True):
     """A package in an output file. What the format does not record is empty."""
@@ -46,30 +53,30 @@ class EarlierPin(msgspec.Struct, frozen=True):
     files: tuple[tuple[str, str], ...] = ()
     """The name and the SHA-256 of each file. A requirements file has no names."""
     url: str = ""
-    """Of a direct reference. That of a repository has the revision that was asked for."""
+    """The URL of a direct reference. That of a repository has the revision that was asked for."""
     commit: str = ""
     has_hashes: bool = False
-    """Whether it has any, also of another algorithm."""
+    """Whether the pin has any hash, also of another algorithm than SHA-256."""
     is_exact: bool = False
-    """Whether it has `===`, which unlike `==` admits no local version such as 2.0+cpu."""
+    """Whether the pin has `===`, which unlike `==` admits no local version such as 2.0+cpu."""
     index: str = ""
     required_by: tuple[str, ...] = ()
-    """The names of other pins."""
+    """The names of the other pins that require this one."""
 
 
 class EarlierLock(msgspec.Struct, frozen=True):
     """The pins of an output file."""
 
     pins: tuple[EarlierPin, ...] = ()
-    """In the order of the file. A universal lock may have several for one project."""
+    """The pins in the order of the file. A universal lock may have several for one project."""
     options: tuple[tuple[str, str], ...] = ()
-    """Those in a requirements file, each by its long name, and with its value in a normal form."""
+    """The options of a requirements file, each by its long name, with its normalized value."""
     unpinned: tuple[str, ...] = ()
     """The projects that a requirements file names without an exact version."""
 
     @property
     def has_only_pins(self) -> bool:
-        """Whether it is a lock file: it has no ranges, folders, branches or included files."""
+        """Whether the file has nothing but pins: no ranges, folders, branches or included files."""
         includes = any(option in {"--requirement", "--constraint"} for option, _ in self.options)
         if includes or self.unpinned:
             return False
@@ -78,7 +85,7 @@ class EarlierLock(msgspec.Struct, frozen=True):
     def without(self, upgraded: Collection[str]) -> EarlierLock:
         """Return the lock without the pins of some projects, given by their normalized names."""
         # The packages of one repository are made for each other, so they move together.
-        moved = {pin.commit for pin in self.pins if pin.name in upgraded} - {""}
+        moved = {pin.commit for pin in self.pins if pin.name in upgraded and pin.commit}
         kept = (pin for pin in self.pins if pin.name not in upgraded and pin.commit not in moved)
         return EarlierLock(tuple(kept))
 
@@ -91,18 +98,24 @@ class EarlierLock(msgspec.Struct, frozen=True):
         return versions
 
     def expected(self, is_known_index: Callable[[str], bool]) -> dict[str, ExpectedPin]:
-        """Return the pins from indexes, each with those that it has required.
+        """Return by name the pins from indexes, each with the pins that it has required.
 
-        The pins that have a known index are under the empty name as well.
+        The name "" stands for the user. It requires all pins that have a known index, so that
+        their pages are requested at once.
         """
-        listed = [pin for pin in self.pins if pin.version and not pin.url]
-        children: dict[str, list[Requirement]] = {"": []}
-        for pin in listed:
-            at_once = ("",) if pin.index and is_known_index(pin.index) else ()
-            for parent in (*pin.required_by, *at_once):
-                children.setdefault(parent, []).append(Requirement(pin.name, marker=pin.marker))
-        versions = EarlierLock(tuple(listed)).versions() | {"": ()}
-        return {x: ExpectedPin(versions[x], tuple(children.get(x, ()))) for x in versions}
+        from_indexes = tuple(pin for pin in self.pins if pin.version and not pin.url)
+        requires: dict[str, list[Requirement]] = {}
+        for pin in from_indexes:
+            parents = list(pin.required_by)
+            if pin.index and is_known_index(pin.index):
+                parents.append("")
+            for parent in parents:
+                requires.setdefault(parent, []).append(Requirement(pin.name, marker=pin.marker))
+        versions_by_name = EarlierLock(from_indexes).versions() | {"": ()}
+        return {
+            name: ExpectedPin(versions, tuple(requires.get(name, ())))
+            for name, versions in versions_by_name.items()
+        }
 
     def commits(self) -> tuple[tuple[str, str], ...]:
         """Return the URL and the commit of each package from a repository."""
@@ -136,6 +149,7 @@ def read(text: str, form: str, environ: Mapping[str, str]) -> EarlierLock:
 
 
 def _options_in(text: str) -> Iterator[tuple[str, str]]:
+    """Yield `EarlierLock.options` for a requirements file. Invalid lines are skipped."""
     for _, line in logical_lines(text):
         if not line.startswith("-") or line.startswith(("-e", "--editable")):
             continue
@@ -143,12 +157,13 @@ def _options_in(text: str) -> Iterator[tuple[str, str]]:
             for option, value in parse_options(line):
                 if option in CHOICES:
                     # pip-compile writes a line for each name.
-                    yield from ((option, names.normalize(each)) for each in value.split(","))
+                    yield from ((option, names.normalize(name)) for name in value.split(","))
                 else:
                     yield option, value.rstrip("/").removeprefix("./")
 
 
 def _normalized(pin: EarlierPin) -> EarlierPin:
+    """Return a pin with its name, version and hashes in normal form; an invalid version is lost."""
     try:
         version = str(names.version(pin.version))
     except ValueError:
@@ -156,13 +171,20 @@ def _normalized(pin: EarlierPin) -> EarlierPin:
     files = tuple(
         (filename, checked_digest("sha256", digest)) for filename, digest in pin.files if digest
     )
-    name, has_hashes = names.normalize(pin.name), pin.has_hashes or bool(files)
-    return replace(pin, name=name, version=version, files=files, has_hashes=has_hashes)
+    return replace(
+        pin,
+        name=names.normalize(pin.name),
+        version=version,
+        files=files,
+        has_hashes=pin.has_hashes or bool(files),
+    )
 
 
 def _of_requirements(text: str, environ: Mapping[str, str]) -> Iterator[EarlierPin]:
+    """Yield each requirement of a requirements file, pinned or not. Raises ValueError."""
     lines = text.splitlines()
-    for (number, line), (following, _) in pairwise([*logical_lines(text), (len(lines) + 1, "")]):
+    end_of_file = (len(lines) + 1, "")
+    for (number, line), (next_number, _) in pairwise([*logical_lines(text), end_of_file]):
         try:
             given = requirement_in(line, environ)
         except UsageError:
@@ -170,32 +192,35 @@ def _of_requirements(text: str, environ: Mapping[str, str]) -> Iterator[EarlierP
                 # Ignoring it would change its version, or drop its hashes, in silence.
                 raise ValueError(f"line {number} is no valid requirement") from None
             continue
-        if given is None:
-            continue
-        wanted = given.requirement
-        files = tuple(("", digest) for digest in given.sha256_hashes)
-        pin = EarlierPin(
-            wanted.name, marker=wanted.marker, files=files, has_hashes=bool(given.hashes)
-        )
-        # Comments below the requirement say what requires it, and which revision was asked for.
-        block = "\n".join(lines[number - 1 : following - 1])
-        pin = replace(pin, required_by=_required_by(block))
-        if wanted.url:
-            revision = block.partition(REVISION_COMMENT)[2].partition("\n")[0].strip()
-            yield _with_commit(replace(pin, url=expand_variables(given.written, environ)), revision)
-        elif wanted.specifier.startswith("=="):
-            version = wanted.specifier.partition(",")[0].lstrip("= ")
-            yield replace(pin, version=version, is_exact=wanted.specifier.startswith("==="))
-        else:
-            yield pin
+        if given is not None:
+            with_comments = "\n".join(lines[number - 1 : next_number - 1])
+            yield _of_requirement(given, with_comments, environ)
 
 
-def _required_by(block: str) -> tuple[str, ...]:
-    """Return the projects in `# via a`, or in the lines `#   a` below `# via`."""
-    return tuple(map(names.normalize, re.findall(r"(?m)#(?: via |   )([\w.-]+)$", block)))
+def _of_requirement(
+    given: UserRequirement, with_comments: str, environ: Mapping[str, str]
+) -> EarlierPin:
+    """Return the pin of a requirement. `with_comments` is its text, and the comments below it."""
+    wanted = given.requirement
+    pin = EarlierPin(
+        wanted.name,
+        marker=wanted.marker,
+        files=tuple(("", digest) for digest in given.sha256_hashes),
+        has_hashes=bool(given.hashes),
+        required_by=tuple(map(names.normalize, _VIA_PROJECT.findall(with_comments))),
+    )
+    if wanted.url:
+        pin = replace(pin, url=expand_variables(given.written, environ))
+        revision = _REVISION.search(with_comments)
+        return _with_commit(pin, revision[1].strip() if revision else None)
+    if wanted.specifier.startswith("=="):
+        version = wanted.specifier.partition(",")[0].lstrip("= ")
+        return replace(pin, version=version, is_exact=wanted.specifier.startswith("==="))
+    return pin
 
 
 def _of_json(package: Any, environ: Mapping[str, str]) -> EarlierPin:
+    """Return the pin for a package in JSON. Without `files`, it has the fields of one file."""
     files = tuple(
         (str(file.get("filename")), str(file.get("sha256", "")))
         for file in package.get("files", [package])
@@ -210,10 +235,11 @@ def _of_json(package: Any, environ: Mapping[str, str]) -> EarlierPin:
         index=str(package.get("index", "")),
         required_by=tuple(map(str, package.get("wanted_by", ()))),
     )
-    return _with_commit(pin, "")
+    return _with_commit(pin, None)
 
 
 def _pylock_packages(text: str) -> list[PylockPackage]:
+    """Return the packages of a pylock.toml. Raises ValueError."""
     lock = parse_pylock(text)
     if not (lock.packages or lock.lock_version):
         # It is another file, such as a pyproject.toml, and must not be overwritten.
@@ -222,26 +248,28 @@ def _pylock_packages(text: str) -> list[PylockPackage]:
 
 
 def _of_pylock(package: PylockPackage, environ: Mapping[str, str]) -> EarlierPin:
+    """Return the pin for a package of a pylock.toml."""
     pin = EarlierPin(package.name, package.version, package.marker, index=package.index)
     if vcs := package.vcs:
         repository = split_revision(expand_variables(vcs.url or vcs.path, environ))[0]
-        inside = f"#subdirectory={vcs.subdirectory}" if vcs.subdirectory else ""
-        url = f"git+{repository}@{vcs.commit_id}{inside}"
+        fragment = f"#subdirectory={vcs.subdirectory}" if vcs.subdirectory else ""
+        url = f"git+{repository}@{vcs.commit_id}{fragment}"
         return _with_commit(replace(pin, url=url), vcs.requested_revision)
     entries = package.file_entries()
+    files = [entry.locked() for entry in entries]
     return replace(
         pin,
-        files=tuple((each.locked().filename, each.hashes.get("sha256", "")) for each in entries),
+        files=tuple((file.filename, file.sha256) for file in files),
         url=expand_variables(package.locked().archive, environ),
-        has_hashes=any(each.hashes for each in entries),
+        has_hashes=any(entry.hashes for entry in entries),
     )
 
 
-def _with_commit(pin: EarlierPin, revision: str) -> EarlierPin:
-    """Return a pin whose URL may name a commit, with the requested revision in its place."""
+def _with_commit(pin: EarlierPin, revision: str | None) -> EarlierPin:
+    """If a pin's URL names a commit, move that to `commit`, and put `revision` in its place."""
     repository, commit = split_revision(pin.url)
     if not (pin.url.startswith("git+") and LOCKED_COMMIT.fullmatch(commit)):
         return pin
-    _, mark, rest = pin.url.partition("#")
-    url = f"git+{repository}{'@' if revision else ''}{revision}{mark}{rest}"
-    return replace(pin, url=url, commit=commit)
+    at_revision = f"@{revision}" if revision else ""
+    _, mark, fragment = pin.url.partition("#")
+    return replace(pin, url=f"git+{repository}{at_revision}{mark}{fragment}", commit=commit)

@@ -44,18 +44,18 @@ class LockedFile(msgspec.Struct, frozen=True):
     """A wheel or a source archive in a lock file. What the format does not record is empty."""
 
     filename: str
-    """Such as "lamp-1.0+cpu-py3-none-any.whl", without percent-encoding."""
+    """The name without percent-encoding, such as "lamp-1.0+cpu-py3-none-any.whl"."""
     url: str
-    """As it is written, so it may have credentials."""
+    """The URL as it is written, so it may have credentials."""
     sha256: str
-    """In lower-case hexadecimal."""
+    """The hash in lower-case hexadecimal."""
 
 
 class LockedRepository(msgspec.Struct, frozen=True):
     """The git repository of a locked package. Only its subdirectory has been checked."""
 
     url: str
-    """Without the revision. It may have credentials."""
+    """The URL without the revision. It may have credentials."""
     commit: str
     """The locked commit; empty if the lock file has none."""
     subdirectory: str = ""
@@ -70,15 +70,15 @@ class LockedPackage(msgspec.Struct, frozen=True):
     name: str
     """The normalized name (PEP 503)."""
     version: str
-    """As it is written; empty if the lock file has none."""
+    """The version as it is written; empty if the lock file has none."""
     files: tuple[LockedFile, ...] = ()
-    """Its files for all platforms."""
+    """The files of the package, for all platforms."""
     index: str = ""
     """URL of the index that the lock names, if it names one."""
     url: str = ""
-    """Repository or archive that it comes from instead of an index."""
+    """The repository or the archive that the package comes from; empty if that is an index."""
     archive: str = ""
-    """The URL or the path of that archive; empty for a package from an index or a repository."""
+    """The URL or the path of its archive; empty for a package from an index or a repository."""
     repository: LockedRepository | None = None
     """Its repository and commit, if it comes from git."""
     subdirectory: str = ""
@@ -107,7 +107,11 @@ class LockedPackage(msgspec.Struct, frozen=True):
 
 
 class FileEntry(msgspec.Struct):
-    """A file in any of the formats, whose keys for files do not contradict each other."""
+    """A wheel or a source archive as a lock file writes it.
+
+    It has the keys of all formats: each uses some of `name`, `file` and `filename` for the name,
+    and `hash` or `hashes`. `locked` gives the one form that dpip uses.
+    """
 
     name: str = ""
     file: str = ""
@@ -129,12 +133,14 @@ class FileEntry(msgspec.Struct):
         # Unlike on a page (`checked_hashes`), an empty digest is an error, and no missing hash.
         self.hashes = {}
         for written, digest in claimed.items():
-            if (algorithm := written.lower()) in DIGITS:
+            algorithm = written.lower()
+            if algorithm in DIGITS:
                 self.hashes[algorithm] = checked_digest(algorithm, digest)
 
     def locked(self) -> LockedFile:
         """Return the file with its SHA-256, which is the only hash that an index page has."""
-        path = unquote(self.url.partition("#")[0].partition("?")[0]) or self.path
+        url_without_query = self.url.partition("#")[0].partition("?")[0]
+        path = unquote(url_without_query) or self.path
         filename = self.name or self.file or self.filename or path.rpartition("/")[2]
         return LockedFile(filename, self.url, self.hashes.get("sha256", ""))
 
@@ -158,11 +164,9 @@ class _UvSource(msgspec.Struct, frozen=True):
 
     @property
     def folder(self) -> str | None:
-        """The local project, if it is one."""
-        return next(
-            (each for each in (self.editable, self.virtual, self.directory) if each is not None),
-            None,
-        )
+        """The folder of the package if it is a local project, or else None."""
+        folders = (self.editable, self.virtual, self.directory)
+        return next((folder for folder in folders if folder is not None), None)
 
     def repository(self) -> LockedRepository | None:
         """Return the parts of `git`, which is like `URL?subdirectory=lib&tag=v1#COMMIT`."""
@@ -182,8 +186,9 @@ class UvDependency(msgspec.Struct):
     version: str = ""
     source: _UvSource | None = None
     extra: list[str] = []
+    """The extras that are asked of the package."""
     extras: list[str] = []
-    """The spelling in the manifest, whose rows never have a version."""
+    """The manifest's spelling of `extra`. Its rows never have a version."""
     marker: str = ""
 
 
@@ -202,8 +207,10 @@ class _UvMetadata(msgspec.Struct, rename="kebab"):
     requires_dev: dict[str, list[_UvRequirement]] = {}
 
     def extras(self) -> Iterator[tuple[str, str]]:
-        for group in (self.requires_dist, *self.requires_dev.values()):
-            yield from ((each.name, extra) for each in group for extra in each.extras)
+        """Yield the (package, extra) pairs that the requirements ask for."""
+        for requirements in (self.requires_dist, *self.requires_dev.values()):
+            for requirement in requirements:
+                yield from ((requirement.name, extra) for extra in requirement.extras)
 
 
 class UvPackage(msgspec.Struct, rename="kebab"):
@@ -213,7 +220,7 @@ class UvPackage(msgspec.Struct, rename="kebab"):
     version: str = ""
     source: _UvSource = msgspec.field(default_factory=_UvSource)
     resolution_markers: list[str] = []
-    """Where this version is used, if the lock has others."""
+    """The environments that get this version, if the lock has others too."""
     dependencies: list[UvDependency] = []
     optional_dependencies: _UvGroups = {}
     dev_dependencies: _UvGroups = {}
@@ -223,8 +230,12 @@ class UvPackage(msgspec.Struct, rename="kebab"):
 
     @property
     def key(self) -> Hashable:
-        """What tells it from the others. Two indexes may have other files of the same version."""
+        """What identifies the package. Two indexes may have other files of the same version."""
         return self.name, self.version, self.source
+
+    def folder(self) -> str | None:
+        """Return the folder of the package if it is a local project, or else None."""
+        return self.source.folder
 
     def locked(self) -> LockedPackage:
         """Return the package in the form that all formats share."""
@@ -256,7 +267,7 @@ class UvConflict(msgspec.Struct, frozen=True):
 
     @property
     def in_markers(self) -> str:
-        """The extra that stands for it in the markers of the lock file."""
+        """The name under which the markers of the lock file have this extra or group."""
         kind = "extra" if self.extra else "group"
         return f"{kind}-{len(self.package)}-{self.package}-{self.extra or self.group}"
 
@@ -302,23 +313,25 @@ class PylockPackage(msgspec.Struct):
     directory: _PylockDirectory = msgspec.field(default_factory=_PylockDirectory)
 
     def folder(self) -> str | None:
-        """Return the directory of a local project."""
+        """Return the folder of the package if it is a local project, or else None."""
         return self.directory.path or None
 
-    def _links_folder(self) -> str:
-        """Return the folder of --find-links that has its files, if they all have only a path."""
+    def _links_folder(self) -> str | None:
+        """Return the folder of --find-links that has the files, if they all have only a path."""
         files = self.file_entries()
-        if self.archive or not files or any(each.url or not each.path for each in files):
-            return ""
+        have_only_paths = all(file.path and not file.url for file in files)
+        if self.archive or not files or not have_only_paths:
+            return None
         return files[0].path.rpartition("/")[0] or "."
 
     def file_entries(self) -> list[FileEntry]:
-        """Return its files as they are written."""
-        return [each for each in (self.archive, self.sdist, *self.wheels) if each is not None]
+        """Return the files of the package as they are written."""
+        return [file for file in (self.archive, self.sdist, *self.wheels) if file is not None]
 
     def locked(self) -> LockedPackage:
         """Return the package in the form that all formats share."""
         archive = self.archive or FileEntry()
+        archive_location = archive.url or archive.path
         repository = None
         if (vcs := self.vcs) and vcs.type == "git":
             repository = LockedRepository(
@@ -328,9 +341,9 @@ class PylockPackage(msgspec.Struct):
             normalize(self.name),
             self.version,
             _locked_files(self.file_entries()),
-            index=self.index or self._links_folder(),
-            url=self.vcs.url if self.vcs else archive.url or archive.path,
-            archive=archive.url or archive.path,
+            index=self.index or self._links_folder() or "",
+            url=self.vcs.url if self.vcs else archive_location,
+            archive=archive_location,
             repository=repository,
             subdirectory=archive.subdirectory,
         )
@@ -373,17 +386,17 @@ class PoetryPackage(msgspec.Struct):
     version: str = ""
     marker: str = ""
     markers: str | dict[str, str] = ""
-    """For the package, or for each group. The oldest lock files have `marker` instead."""
+    """One marker for the package, or one for each group. The oldest files have `marker`."""
     groups: list[str] = []
-    """The groups that need it. Only poetry 2 and later write these and `markers`."""
+    """The groups that need the package. Only poetry 2 and later write these and `markers`."""
     optional: bool = False
-    """Whether only extras of the project need it."""
+    """Whether only extras of the project need the package."""
     files: list[FileEntry] = []
     source: _PoetrySource = msgspec.field(default_factory=_PoetrySource)
     dependencies: dict[str, Any] = {}
 
     def folder(self) -> str | None:
-        """Return the directory of a local project."""
+        """Return the folder of the package if it is a local project, or else None."""
         return self.source.url if self.source.type == "directory" else None
 
     def locked(self) -> LockedPackage:
@@ -437,7 +450,7 @@ class PdmPackage(msgspec.Struct):
     subdirectory: str = ""
 
     def folder(self) -> str | None:
-        """Return the directory of a local project."""
+        """Return the folder of the package if it is a local project, or else None."""
         return self.path if self.path and not self.files else None
 
     def locked(self) -> LockedPackage:
@@ -486,7 +499,7 @@ class PipenvPackage(msgspec.Struct):
     subdirectory: str = ""
 
     def folder(self) -> str | None:
-        """Return the directory of a local project."""
+        """Return the folder of the package if it is a local project, or else None."""
         return self.path or None
 
     def locked(self) -> LockedPackage:
@@ -495,7 +508,7 @@ class PipenvPackage(msgspec.Struct):
         return LockedPackage(
             normalize(self.name),
             self.version.lstrip("="),
-            _locked_files(FileEntry(hash=each) for each in self.hashes),
+            _locked_files(FileEntry(hash=digest) for digest in self.hashes),
             index=self.index_url,
             url=self.git or self.file,
             archive=self.file,
@@ -520,20 +533,19 @@ class PipenvLock(msgspec.Struct):
 
 
 def _parse_pipenv(text: str) -> PipenvLock:
+    """Parse a Pipfile.lock, and give each package its name, its category and its index."""
     tables = msgspec.convert(json.loads(text), dict[str, Any])
     meta = msgspec.convert(tables.pop("_meta", {}), _PipenvMeta)
     # Besides "default" and "develop", a project may have categories of its own.
     categories = msgspec.convert(tables, dict[str, dict[str, PipenvPackage]])
-    # A source may also be a variable.
-    urls = {each.name: each.url if REMOTE.match(each.url) else "" for each in meta.sources}
-    default = next(iter(urls.values()), "")
-    packages = [
-        replace(
-            package, name=name, category=category, index_url=urls.get(package.index or "", default)
-        )
-        for category in categories
-        for name, package in categories[category].items()
-    ]
+    # A source may also be a variable, and is then unknown.
+    urls = {source.name: source.url if REMOTE.match(source.url) else "" for source in meta.sources}
+    default_url = next(iter(urls.values()), "")
+    packages = []
+    for category, by_name in categories.items():
+        for name, package in by_name.items():
+            index_url = urls.get(package.index or "", default_url)
+            packages.append(replace(package, name=name, category=category, index_url=index_url))
     return PipenvLock(packages)
 
 
@@ -557,11 +569,11 @@ class SelectedPackage(msgspec.Struct, frozen=True):
     name: str
     """The normalized name (PEP 503)."""
     version: str
-    """Empty if the lock file has none."""
+    """The version; empty if the lock file has none."""
     file: FileEntry | None = None
     """Its wheel or source archive; None for a folder, a repository or an archive by URL."""
     size: int | None = None
-    """Of that file, in bytes."""
+    """The size of `file` in bytes, if the lock file has it."""
 
 
 def select_as_pip(
@@ -590,12 +602,14 @@ def select_as_pip(
     for package, file in chosen:
         entry, size = None, None
         if isinstance(file, pylock.PackageWheel | pylock.PackageSdist):
-            url, path, size = file.url or "", file.path or "", file.size
+            url, path = file.url or "", file.path or ""
+            size = file.size
             entry = FileEntry(name=file.filename, url=url, path=path, hashes=dict(file.hashes))
         else:
+            # Neither result is needed: these two calls only raise an error for an invalid value.
             subdirectory_parts(file.subdirectory or "")
             if isinstance(file, pylock.PackageArchive):
-                FileEntry(hashes=dict(file.hashes))  # It checks them.
+                FileEntry(hashes=dict(file.hashes))
         selected.append(SelectedPackage(package.name, str(package.version or ""), entry, size))
     return selected
 
@@ -612,6 +626,7 @@ def parse(filename: str, text: str) -> AnyLock:
 
 
 def _parse(lock_format: str, text: str) -> AnyLock:
+    """Parse and check a lock file by its `Tool.lock_format`; "" for a name that no tool has."""
     lock: AnyLock
     match lock_format:
         case "uv":

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from dpip.resolver.search.result import Pin, Solution
 
 REVISION_COMMENT = "    # revision "
-"""Says which branch or tag a commit is from, so that the next resolve can keep the commit."""
+"""Begins the comment with a commit's branch or tag, so that the next resolve keeps the commit."""
 
 
 def requirements(
@@ -57,14 +57,14 @@ def requirements(
         for wanted in given
         if wanted.config_settings
     }
-    text = []
+    lines = []
     for pin in solution.pins:
         own_settings = settings.get(pin.url or pin.name, ())
-        text.append(_line(pin, own_settings, exact, hashes=hashes, extras=extras))
+        lines.append(_line(pin, own_settings, exact, hashes=hashes, extras=extras))
         if annotate:
-            text += _revision_comment(pin)
-            text += _via_comment(pin, constraint_files.get(pin.name, set()))
-    return "".join(text)
+            lines += _revision_comment(pin)
+            lines += _via_comment(pin, constraint_files.get(pin.name, set()))
+    return "".join(lines)
 
 
 def _line(
@@ -161,6 +161,7 @@ def _package_json(pin: Pin, *, all_files: bool) -> dict[str, Any]:
 
 
 def _file_json(file: CandidateFile) -> dict[str, Any]:
+    """Return the JSON fields of a file, without those that are unknown."""
     fields = {
         "filename": file.filename,
         "url": file.url,

@@ -48,68 +48,95 @@ def portable(
             f"the value of {min(inputs.variable_lines.values())} would be written to the output",
             hint="put only the URL into the variable, as in `--extra-index-url ${URL}`",
         )
-    written = {*inputs.written.values(), *(pin.written for pin in solution.pins if not pin.url)}
-    indexes = sorted(each for each in written if "${" in each)
-    relative = [
-        each for each in inputs.find_links if not _is_absolute(inputs.written.get(each, "."))
-    ]
-    here = Path.cwd()
-    roots = [here, *(Path(os.path.normpath(here / each)) for each in relative)]
-
-    def listed(file: CandidateFile) -> CandidateFile:
-        is_local = file.url.startswith("file:")
-        if lock_folder is not None and not (is_local or is_on_web(file.url)):
-            # In a pylock.toml, a link such as `x:/../etc/…` would become a path.
-            raise BadAnswer(f"the index's link to {file.filename} is no HTTP address")
-        values = _variables_for(file, indexes, environ)
-        url = (
-            _unwritten(file.url, roots, lock_folder)
-            if is_local
-            else with_variables(file.url, values)
-        )
-        return replace(file, url=url, index=with_variables(file.index, values))
-
-    def changed(pin: Pin) -> Pin:
-        if pin.url:
-            file = replace(pin.file, url=_direct(pin, lock_folder))
-            return replace(pin, file=file, files=(file,))
-        return replace(pin, file=listed(pin.file), files=tuple(map(listed, pin.files)))
-
+    locations = _Locations(solution, inputs, environ, lock_folder)
+    pins = tuple(locations.rewrite(pin) for pin in solution.pins)
     warnings = (
         f"{pin.name} is not pinned to a commit, because a variable names its revision"
-        for pin in filter(_hides_revision, solution.pins)
+        for pin in solution.pins
+        if _hides_revision(pin)
     )
-    pins = tuple(map(changed, solution.pins))
     return replace(solution, pins=pins, warnings=(*solution.warnings, *warnings))
+
+
+class _Locations:
+    """Rewrites the locations of the files of one solution. The arguments are as for `portable`."""
+
+    def __init__(
+        self,
+        solution: Solution,
+        inputs: Inputs,
+        environ: Mapping[str, str],
+        lock_folder: Path | None,
+    ) -> None:
+        self._environ = environ
+        self._lock_folder = lock_folder
+        indexes = {*inputs.written.values(), *(pin.written for pin in solution.pins if not pin.url)}
+        self._indexes_with_variables = sorted(index for index in indexes if "${" in index)
+        self._relative_roots = [Path.cwd()]
+        """The folders whose files are written with relative paths."""
+        for link in inputs.find_links:
+            if not _is_absolute(inputs.written.get(link, ".")):
+                self._relative_roots.append(Path(os.path.normpath(Path.cwd() / link)))
+
+    def rewrite(self, pin: Pin) -> Pin:
+        """Return a pin whose files have the locations to write."""
+        if pin.url:
+            file = replace(pin.file, url=_direct_location(pin, self._lock_folder))
+            return replace(pin, file=file, files=(file,))
+        return replace(
+            pin,
+            file=self._rewrite_file(pin.file),
+            files=tuple(self._rewrite_file(file) for file in pin.files),
+        )
+
+    def _rewrite_file(self, file: CandidateFile) -> CandidateFile:
+        """Return a file of an index, or of --find-links, with the locations to write."""
+        variables = _variables_for(file, self._indexes_with_variables, self._environ)
+        if file.url.startswith("file:"):
+            url = _local_location(file.url, self._relative_roots, self._lock_folder)
+        elif self._lock_folder is None or is_on_web(file.url):
+            url = with_variables(file.url, variables)
+        else:
+            # In a pylock.toml, a link such as `x:/../etc/…` would become a path.
+            raise BadAnswer(f"the index's link to {file.filename} is no HTTP address")
+        return replace(file, url=url, index=with_variables(file.index, variables))
 
 
 def _variables_for(
     file: CandidateFile, indexes: Sequence[str], environ: Mapping[str, str]
 ) -> dict[str, str]:
-    """Return the variables of `indexes`, as they are written, that a file's URLs may repeat."""
-    found = {}
+    """Return the variables whose values a file's URLs may contain, each with its value.
+
+    Only those count that occur in `indexes`, which are URLs as the user wrote them.
+    """
+    variables = {}
     for written in indexes:
         host = _host(expand_variables(written, environ))
         may_be_source = file.is_from_find_links or host in {_host(file.url), _host(file.index)}
         # Credentials are not part of the URLs of files, and a user name may be any short word.
-        for name in VARIABLE.findall(re.sub("//[^/]*@", "//", written)):
+        without_login = re.sub("//[^/]*@", "//", written)
+        for name in VARIABLE.findall(without_login):
             value = environ.get(name, "")
             # A short value such as "42" is in the URLs of other hosts by chance.
             if may_be_source or len(value) >= SHORTEST_TOKEN:
-                found[name] = value
-    return found
+                variables[name] = value
+    return variables
 
 
 def _host(url: str) -> str:
-    return bare_url(url).partition("://")[2].partition("/")[0].partition(":")[0].lower()
+    """Return the host of a URL, without its port."""
+    address = bare_url(url).partition("://")[2]
+    host_and_port = address.partition("/")[0]
+    return host_and_port.partition(":")[0].lower()
 
 
 def _is_absolute(written: str) -> bool:
+    """Return whether the user wrote an absolute path, or a URL without variables."""
     return Path(written).is_absolute() or ("${" not in written and ":/" in written)
 
 
-def _unwritten(url: str, roots: Sequence[Path], lock_folder: Path | None) -> str:
-    """Return the location of a local file that the user has not named: relative below `roots`."""
+def _local_location(url: str, roots: Sequence[Path], lock_folder: Path | None) -> str:
+    """Return a `file:` URL as a relative path if it is below one of `roots`, and else as it is."""
     path = path_of(url)
     if not any(map(path.is_relative_to, roots)):
         return url
@@ -130,24 +157,30 @@ def _hides_revision(pin: Pin) -> bool:
     return bool(has_revision) and not split_revision(pin.written or pin.url)[1]
 
 
-def _direct(pin: Pin, lock_folder: Path | None) -> str:
+def _direct_location(pin: Pin, lock_folder: Path | None) -> str:
+    """Return the URL or the path to write for a direct reference."""
     written = without_password(pin.written or pin.url)
-    _, mark, fragment = pin.url.partition("#")
     if pin.url.startswith("git+"):
-        if _hides_revision(pin):
-            return written
-        before, mark, fragment = written.partition("#")
-        repository = before.rpartition("@")[0] if split_revision(before)[1] else before
-        return f"{repository}@{pin.file.filename}{mark}{fragment}"
+        return written if _hides_revision(pin) else _at_commit(written, pin.file.filename)
     if not pin.url.startswith("file:"):
         return written
     if not pin.written:
-        location = _unwritten(pin.url, [Path.cwd()], lock_folder)
+        # The user has not named this file, so there is no text of theirs to keep.
+        location = _local_location(pin.url, [Path.cwd()], lock_folder)
+        _, mark, fragment = pin.url.partition("#")
         return location if location == pin.url else location + mark + fragment
     if lock_folder is None:
         return written
     path = path_of(pin.url)
     return path.as_posix() if _is_absolute(written) else relative_path(path, lock_folder)
+
+
+def _at_commit(url: str, commit: str) -> str:
+    """Return the URL of a repository with a commit in place of its revision."""
+    address, mark, fragment = url.partition("#")
+    has_revision = split_revision(address)[1]
+    repository = address.rpartition("@")[0] if has_revision else address
+    return f"{repository}@{commit}{mark}{fragment}"
 
 
 def requirement_text(pin: Pin, extras: Sequence[str] = ()) -> str:
@@ -180,43 +213,59 @@ def option_lines(solution: Solution, inputs: Inputs) -> list[str]:
     """
     options = list(dict.fromkeys(_index_options(solution, inputs)))
     # A later choice may undo an earlier one, so of a repeated line it is the last that counts.
-    for option, value in reversed(dict.fromkeys(reversed(inputs.choices))):
-        options.append((option, value.replace(" ", "")))
+    last_first = dict.fromkeys(reversed(inputs.choices))
+    options += ((option, value.replace(" ", "")) for option, value in reversed(last_first))
     # Variables are the user's own here, because the sources of a repository may have none.
-    hidden = {without_password(url): line for url, line in inputs.variable_lines.items()}
-    lines = [hidden.get(x[1]) or format_line(options=[x], written_by_user=x[1]) for x in options]
+    variable_lines = {without_password(url): line for url, line in inputs.variable_lines.items()}
+    lines = []
+    for option, value in options:
+        if value in variable_lines:
+            lines.append(variable_lines[value])
+        else:
+            lines.append(format_line(options=[(option, value)], written_by_user=value))
     return list(dict.fromkeys(lines))
 
 
 def _index_options(solution: Solution, inputs: Inputs) -> Iterator[tuple[str, str]]:
-    def written(url: str) -> str:
-        return without_password(inputs.written.get(url, url))
+    """Yield the options that say where packages come from, with values as the user wrote them."""
 
-    main, extra = inputs.index_url or "", inputs.extra_index_urls
+    def as_written(value: str) -> str:
+        return without_password(inputs.written.get(value, value))
+
     if inputs.no_index:
         yield "--no-index", ""
     else:
-        yield from [("--index-url", written(main))] if main else []
-        yield from (("--extra-index-url", written(url)) for url in extra)
-        listed = [written(url) for url in (*extra, main)]
-        yield from (("--extra-index-url", url) for url in _indexes_of_sources(solution, listed))
-    for each in inputs.find_links:
-        is_known = each in inputs.written or "://" in each
-        yield "--find-links", written(each) if is_known else relative_path(Path(each), Path.cwd())
-    yield from (("--trusted-host", written(host)) for host in inputs.trusted_hosts)
+        main_index = as_written(inputs.index_url or "")
+        extra_indexes = [as_written(url) for url in inputs.extra_index_urls]
+        if inputs.index_url:
+            yield "--index-url", main_index
+        of_sources = _indexes_of_sources(solution, [*extra_indexes, main_index])
+        for url in (*extra_indexes, *of_sources):
+            yield "--extra-index-url", url
+    for link in inputs.find_links:
+        if link in inputs.written or "://" in link:
+            yield "--find-links", as_written(link)
+        else:
+            yield "--find-links", relative_path(Path(link), Path.cwd())
+    for host in inputs.trusted_hosts:
+        yield "--trusted-host", as_written(host)
 
 
 def _indexes_of_sources(solution: Solution, listed: Sequence[str]) -> list[str]:
     """Return the indexes that packages are tied to, apart from those that are `listed`."""
-    sourced = [pin for pin in solution.pins if pin.written and not pin.url]
-    unlisted = [pin for pin in sourced if not any(same_place(url, pin.written) for url in listed)]
-    own = [pin.written for pin in unlisted if not pin.has_foreign_index]
+    with_index = [pin for pin in solution.pins if pin.written and not pin.url]
+    unlisted = [pin for pin in with_index if not _is_among(pin.written, listed)]
+    named_by_user = [pin.written for pin in unlisted if not pin.has_foreign_index]
     for pin in unlisted:
-        if pin.has_foreign_index and not any(same_place(url, pin.written) for url in own):
+        if pin.has_foreign_index and not _is_among(pin.written, named_by_user):
             raise UsageError(
                 f"a git dependency takes {pin.name} from {pin.written!a}, and with"
                 " that index in a requirements file, pip could take any package from there",
                 hint="write a pylock.toml, or use --no-sources; if you trust the index, name it in"
                 " one of your input files",
             )
-    return list(map(without_password, own))
+    return [without_password(url) for url in named_by_user]
+
+
+def _is_among(index: str, urls: Sequence[str]) -> bool:
+    return any(same_place(url, index) for url in urls)

@@ -1,7 +1,7 @@
 """Writes pylock.toml (PEP 751), without a TOML library because the format is small.
 
-Each package has all files of its version, so that installers find one for any platform. Those of a
-universal solution also have markers.
+Each package has all files of its version, so that installers find one for any platform. In a
+universal solution, the packages also have markers.
 """
 
 from __future__ import annotations
@@ -40,69 +40,85 @@ def render(solution: Solution, *, requires_python: str = "", platform: str = "")
     if not solution.pins:
         lines.append("packages = []")
     for pin in solution.pins:
-        lines += ["", "[[packages]]", *_package(pin)]
+        lines += ["", "[[packages]]", *_package_lines(pin)]
     return "\n".join(lines) + "\n"
 
 
-def _package(pin: Pin) -> Iterator[str]:
-    version = pin.version if pin.has_file else None
-    pythons = RequiresPython.parse(pin.record.requires_python)
-    limits = {"marker": pin.marker, "requires-python": pythons.for_lock_file}
-    yield from _lines({"name": pin.name, "version": version, **limits})
-    if pin.url:
-        yield from _lines(_direct(pin))
-        return
-    files = sorted(pin.files, key=lambda file: file.filename)
-    sdist = next((_file(file) for file in files if file.kind == "sdist"), None)
+def _package_lines(pin: Pin) -> Iterator[str]:
+    """Yield the lines of a pin's table."""
     yield from _lines(
-        {"index": pin.file.index and f"{pin.file.index.rstrip('/')}/", "sdist": sdist}
+        {
+            "name": pin.name,
+            "version": pin.version if pin.has_file else None,
+            "marker": pin.marker,
+            "requires-python": RequiresPython.parse(pin.record.requires_python).for_lock_file,
+        }
     )
+    if pin.url:
+        yield from _lines(_direct_source(pin))
+        return
+    index = f"{pin.file.index.rstrip('/')}/" if pin.file.index else None
+    files = sorted(pin.files, key=lambda file: file.filename)
+    sdist = next((_file_table(file) for file in files if file.kind == "sdist"), None)
+    yield from _lines({"index": index, "sdist": sdist})
     if wheels := [file for file in files if file.kind == "wheel"]:
         yield "wheels = ["
-        yield from (f"    {_value(_file(file))}," for file in wheels)
+        yield from (f"    {_as_toml(_file_table(wheel))}," for wheel in wheels)
         yield "]"
 
 
-def _direct(pin: Pin) -> dict[str, object]:
+def _direct_source(pin: Pin) -> dict[str, object]:
+    """Return the field `vcs`, `directory` or `archive` of a direct reference."""
     location = pin.file.url.partition("#")[0]
-    inside = {"subdirectory": fragment(pin.url).get("subdirectory")}
+    subdirectory = {"subdirectory": fragment(pin.url).get("subdirectory")}
     if pin.url.startswith("git+"):
-        vcs = {"type": "git", "url": split_revision(location)[0]}
-        commit = {"requested-revision": requested_revision(pin), "commit-id": pin.file.filename}
-        return {"vcs": vcs | commit | inside}
+        repository = {
+            "type": "git",
+            "url": split_revision(location)[0],
+            "requested-revision": requested_revision(pin),
+            "commit-id": pin.file.filename,
+        }
+        return {"vcs": repository | subdirectory}
     if pin.file.sha256 is None:
-        return {"directory": _location(location) | {"editable": pin.editable or None} | inside}
-    return {"archive": _location(location) | _contents(pin.file) | inside}
+        editable = {"editable": True} if pin.editable else {}
+        return {"directory": _url_or_path(location) | editable | subdirectory}
+    return {"archive": _url_or_path(location) | _size_and_hash(pin.file) | subdirectory}
 
 
-def _location(location: str) -> dict[str, object]:
-    if location.startswith("file:"):
-        return {"path": path_of(location).as_posix()}
-    return {"url" if "://" in location or location.startswith("$") else "path": location}
-
-
-def _file(file: CandidateFile) -> dict[str, object]:
+def _file_table(file: CandidateFile) -> dict[str, object]:
+    """Return the fields of a wheel or a source archive from an index."""
     uploaded = None
     # `parse_time` has put these two bounds in place of a time that cannot be true.
     if file.upload_time is not None and 0 < file.upload_time < LATEST:
         uploaded = datetime.fromtimestamp(file.upload_time, UTC)
-    return {"name": file.filename, "upload-time": uploaded} | _location(file.url) | _contents(file)
+    name_and_time = {"name": file.filename, "upload-time": uploaded}
+    return name_and_time | _url_or_path(file.url) | _size_and_hash(file)
 
 
-def _contents(file: CandidateFile) -> dict[str, object]:
+def _url_or_path(location: str) -> dict[str, object]:
+    """Return the field for a location. One that begins with a variable counts as a URL."""
+    if location.startswith("file:"):
+        return {"path": path_of(location).as_posix()}
+    if "://" in location or location.startswith("$"):
+        return {"url": location}
+    return {"path": location}
+
+
+def _size_and_hash(file: CandidateFile) -> dict[str, object]:
     return {"size": file.size, "hashes": {"sha256": file.sha256}}
 
 
 def _lines(fields: Mapping[str, object]) -> list[str]:
     """Return `key = value` for each field that is not empty."""
     given = {key: value for key, value in fields.items() if value not in (None, "", [])}
-    return [f"{key} = {_value(value)}" for key, value in given.items()]
+    return [f"{key} = {_as_toml(value)}" for key, value in given.items()]
 
 
-def _value(value: object) -> str:
+def _as_toml(value: object) -> str:
     """Return a value as TOML. Strings, numbers, booleans and their lists are as in JSON."""
     if isinstance(value, dict):
         return "{ " + ", ".join(_lines(value)) + " }"
     if isinstance(value, datetime):
         return value.isoformat().replace("+00:00", "Z")
+    # TOML forbids the character DEL in a string, and JSON does not escape it.
     return json.dumps(value, ensure_ascii=False).replace("\x7f", "\\u007f")

@@ -22,7 +22,7 @@ from dpip.resolver.places import Place
 from dpip.resolver.search.facts import PackageSource
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Mapping
+    from collections.abc import Iterable, Iterator, Mapping
 
     from dpip.resolver.formats.lock_parser import PylockPackage
     from dpip.resolver.formats.requirements_txt import Inputs
@@ -33,7 +33,7 @@ def add_pylock(
 ) -> list[PackageSource]:
     """Add the packages of a lock to `inputs`, and return their indexes. Raises UsageError.
 
-    For a package of an index that is not named, the source has the `url` of a file in its place.
+    If the lock names no index for a package, its source has the `url` of a file instead.
     """
     shown = bare_url(location)
     try:
@@ -43,79 +43,97 @@ def add_pylock(
         lines = [line for package in lock.packages for line in _lines(package, location)]
     except ValueError as error:
         raise BadLockFile(f"cannot take packages from {shown}: {error}") from None
-    reader = RequirementsReader(
-        lambda _: "\n".join(dict.fromkeys(lines)), str(Path.cwd()), environ, names_lines=False
-    )
-    read = reader.read(location)
-    origin = Place(shown)
-    listed = inputs.constraints if constraints else inputs.requirements
-    listed += [replace(each, origin=origin) for each in read.requirements]
-    if lock.environments and not constraints:
-        inputs.locked_for[shown] = lock.environments
-    if lock.requires_python and not constraints:
-        inputs.requires_python[shown] = lock.requires_python
-    inputs.find_links += read.find_links
-    inputs.written |= read.written
-    unnamed = [
-        PackageSource(package.locked().name, shown, url=entry.url)
-        for package in lock.packages
-        if not (package.index or package.archive)
-        for entry in package.file_entries()[:1]
-        if is_on_web(entry.url)
-    ]
-    return unnamed + [
-        PackageSource(
-            each.locked().name,
-            str(origin),
-            index=expand_variables(each.index, environ),
-            written=each.index,
-            marker=each.marker,
-        )
-        for each in lock.packages
-        if each.index
-    ]
+    generated = "\n".join(dict.fromkeys(lines))
+    reader = RequirementsReader(lambda _: generated, str(Path.cwd()), environ, names_lines=False)
+    parsed = reader.read(location)
+    requirements = [replace(given, origin=Place(shown)) for given in parsed.requirements]
+    if constraints:
+        inputs.constraints += requirements
+    else:
+        inputs.requirements += requirements
+        if lock.environments:
+            inputs.locked_for[shown] = lock.environments
+        if lock.requires_python:
+            inputs.requires_python[shown] = lock.requires_python
+    inputs.find_links += parsed.find_links
+    inputs.written |= parsed.written
+    return _sources(lock.packages, shown, environ)
 
 
-def _lines(package: PylockPackage, location: str) -> Iterator[str]:
+def _sources(
+    packages: Iterable[PylockPackage], shown: str, environ: Mapping[str, str]
+) -> list[PackageSource]:
+    """Return the result of `add_pylock`. `shown` is the lock's location for messages."""
+    by_file, by_index = [], []
+    for package in packages:
+        name, files = package.locked().name, package.file_entries()
+        if package.index:
+            source = PackageSource(
+                name,
+                str(Place(shown)),
+                index=expand_variables(package.index, environ),
+                written=package.index,
+                marker=package.marker,
+            )
+            by_index.append(source)
+        elif not package.archive and files and is_on_web(files[0].url):
+            by_file.append(PackageSource(name, shown, url=files[0].url))
+    return by_file + by_index
+
+
+def _lines(package: PylockPackage, lock_location: str) -> Iterator[str]:
+    """Yield the lines of a requirements file that stand for a package. Raises ValueError."""
     if re.search(r"\b(extras|dependency_groups)\b", package.marker):
         raise ValueError("it has extras or groups, so export the ones that you need")
-
-    def place(written: str) -> str:
-        if "://" in written or written.startswith("$"):
-            return written
-        if is_on_web(location):
-            raise ValueError(f"it is on the web, but has a path for {package.name}")
-        return relative_path(Path(location).parent / written, Path.cwd())
-
     locked = package.locked()
-    hashes = locked.hashes
-    if repository := locked.repository:
-        url = (
-            repository.url
-            if "://" in repository.url
-            else Path(place(repository.url)).absolute().as_uri()
-        )
-        where, inside = f"git+{url}@{repository.commit}", repository.subdirectory
-    elif folder := package.folder():
-        where, inside = place(f"{folder}/{package.directory.subdirectory}"), ""
-    elif locked.archive:
-        where, inside = place(locked.archive), locked.subdirectory
-    elif locked.version and hashes:
-        where = inside = ""
+    url = _direct_url(package, lock_location)
+    if url is None:
+        if not (locked.version and locked.hashes):
+            raise ValueError(f"{package.name} has no version with a SHA-256, and no other source")
         if locked.index and not package.index:
-            yield format_line(
-                options=[("--find-links", place(locked.index))], written_by_user=locked.index
-            )
-    else:
-        raise ValueError(f"{package.name} has no version with a SHA-256, and no other source")
-    if inside:
-        where += f"#subdirectory={inside}"
+            # The files have only paths, and `locked.index` is their folder.
+            folder = _from_here(locked.index, package, lock_location)
+            yield format_line(options=[("--find-links", folder)], written_by_user=locked.index)
     is_editable = package.directory.editable
-    wanted = f"{locked.name} @ {where}" if where else f"{locked.name}=={locked.version}"
+    if is_editable:
+        requirement = url or ""
+    elif url:
+        requirement = f"{locked.name} @ {url}"
+    else:
+        requirement = f"{locked.name}=={locked.version}"
     yield format_line(
-        where if is_editable else wanted,
-        [("--hash", each) for each in hashes],
+        requirement,
+        [("--hash", digest) for digest in locked.hashes],
         marker=package.marker,
         editable=is_editable,
-        written_by_user=where,
+        written_by_user=url or "",
     )
+
+
+def _direct_url(package: PylockPackage, lock_location: str) -> str | None:
+    """Return the URL or the path of a package's repository, folder or archive, if it has one."""
+    locked = package.locked()
+    if repository := locked.repository:
+        url = repository.url
+        if "://" not in url:
+            url = Path(_from_here(url, package, lock_location)).absolute().as_uri()
+        return _with_subdirectory(f"git+{url}@{repository.commit}", repository.subdirectory)
+    if folder := package.folder():
+        return _from_here(f"{folder}/{package.directory.subdirectory}", package, lock_location)
+    if locked.archive:
+        archive = _from_here(locked.archive, package, lock_location)
+        return _with_subdirectory(archive, locked.subdirectory)
+    return None
+
+
+def _with_subdirectory(url: str, subdirectory: str) -> str:
+    return f"{url}#subdirectory={subdirectory}" if subdirectory else url
+
+
+def _from_here(written: str, package: PylockPackage, lock_location: str) -> str:
+    """Return a path in a lock as seen from the working directory. A URL stays as it is."""
+    if "://" in written or written.startswith("$"):
+        return written
+    if is_on_web(lock_location):
+        raise ValueError(f"it is on the web, but has a path for {package.name}")
+    return relative_path(Path(lock_location).parent / written, Path.cwd())

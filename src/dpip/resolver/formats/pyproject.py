@@ -23,19 +23,20 @@ from dpip.resolver.places import Place
 from dpip.resolver.search.request import UserRequirement
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping, Sequence
+    from collections.abc import Iterable, Mapping, Sequence
 
     from dpip.resolver.formats.toml_document import Keys, TomlDocument
     from dpip.resolver.search.facts import PackageSource
 
 PROJECT_FILE = "pyproject.toml"
 MAX_VARIANTS = 1000
-"""How often extras may be included again under other markers, which multiply."""
+"""How often extras may be included again under other markers. Their combinations multiply."""
 _GROUPS = "dependency-groups"
 _OLD_GROUP = ("tool", "uv", "dev-dependencies")
 """uv's older way to write the group `dev`."""
 _PROJECT_ROOT = re.compile(r"(?:\{root:uri\}|(?:file:/*)?\$\{PROJECT_ROOT\})/*(.*)")
 """How hatch, and pdm and uv, write a path in the project as a URL."""
+_URL_OR_VARIABLE = re.compile(r"[\w+.-]+:/|\$")
 
 
 class BadGroup(UsageError):
@@ -53,18 +54,19 @@ def split_group(value: str) -> tuple[str, str]:
 
 
 def listed(document: TomlDocument, *keys: str) -> list[UserRequirement]:
-    """Return a list of requirements. Raises BadProject."""
-    return [requirement_at(document, at) for at, _ in document.items(str, *keys)]
+    """Return the requirements in the list that `keys` lead to. Raises BadProject."""
+    return [requirement_at(document, item_keys) for item_keys, _ in document.items(str, *keys)]
 
 
 def requirement_at(document: TomlDocument, keys: Keys) -> UserRequirement:
-    """Return one requirement; pdm marks editable ones with `-e`. Raises BadProject."""
+    """Return the requirement that `keys` lead to. Raises BadProject."""
     line = document.get(str, *keys)
+    is_editable = line.startswith("-e ")  # as pdm writes it
     try:
         requirement = requirement_line.parse(requirement_line.unfolded(line.removeprefix("-e ")))
     except requirement_line.InvalidRequirement as error:
         raise document.error(keys, error.message) from None
-    return UserRequirement(requirement, document.place(keys), editable=line.startswith("-e "))
+    return UserRequirement(requirement, document.place(keys), editable=is_editable)
 
 
 def is_static(document: TomlDocument) -> bool:
@@ -90,28 +92,30 @@ def with_extras(
 ) -> tuple[list[UserRequirement], set[str]]:
     """Return the dependencies with some extras, and the extras that this includes.
 
-    An extra may name others by the project's `own` name: `all = ["app[web]"]`.
+    `parts` is the result of `dependencies`. An extra may include others by the project's `own`
+    name: `all = ["app[web]"]`. Raises BadProject.
     """
     requirements = []
-    waiting = [(name, frozenset[str]()) for name in dict.fromkeys(("", *extras))]
-    seen = set(waiting)
-    for name, markers in waiting:  # grows meanwhile
-        if len(waiting) > len(parts) + MAX_VARIANTS:
+    # Each extra, or "" for the dependencies, with the markers under which it is included.
+    included = [(name, frozenset[str]()) for name in dict.fromkeys(("", *extras))]
+    for name, outer_markers in included:  # The list grows meanwhile.
+        if len(included) > len(parts) + MAX_VARIANTS:
             raise BadProject(
                 f"the extras of {own} include each other in too many ways: the limit is"
                 f" {MAX_VARIANTS:,}"
             )
-        for each in parts.get(name, ()):
-            both = markers | {each.requirement.marker} - {""}
-            if each.requirement.name != own:
-                requirements.append(under_markers(each, both))
+        for given in parts.get(name, ()):
+            wanted = given.requirement
+            markers = outer_markers | {wanted.marker} if wanted.marker else outer_markers
+            if wanted.name != own:
+                requirements.append(under_markers(given, markers))
                 continue
-            for extra in each.requirement.extras:
-                # Where it is included already, a narrower condition adds nothing.
-                if not any(known == extra and under <= both for known, under in seen):
-                    seen.add((extra, both))
-                    waiting.append((extra, both))
-    return requirements, {name for name, _ in waiting if name}
+            for extra in wanted.extras:
+                # If the extra is included already, a narrower condition adds nothing.
+                conditions = (condition for other, condition in included if other == extra)
+                if not any(condition <= markers for condition in conditions):
+                    included.append((extra, markers))
+    return requirements, {name for name, _ in included if name}
 
 
 def under_markers(given: UserRequirement, markers: Iterable[str]) -> UserRequirement:
@@ -122,8 +126,10 @@ def under_markers(given: UserRequirement, markers: Iterable[str]) -> UserRequire
 
 def all_of(markers: Iterable[str]) -> str:
     """Return a marker that is true where all are. An empty one is true everywhere."""
-    parts = sorted(set(markers) - {""})
-    return " and ".join(f"({each})" for each in parts) if len(parts) > 1 else "".join(parts)
+    distinct = sorted(set(markers) - {""})
+    if len(distinct) == 1:
+        return distinct[0]
+    return " and ".join(f"({marker})" for marker in distinct)
 
 
 def python_marker(requires_python: str) -> str:
@@ -136,51 +142,62 @@ def python_marker(requires_python: str) -> str:
 
 def group_names(document: TomlDocument) -> list[str]:
     """Return the normalized names of the dependency groups."""
-    old = ["dev"] if document.find(*_OLD_GROUP) is not None else []
-    return list(dict.fromkeys([*map(normalize, document.get(dict, _GROUPS)), *old]))
+    names = [normalize(name) for name in document.get(dict, _GROUPS)]
+    if document.find(*_OLD_GROUP) is not None:
+        names.append("dev")
+    return list(dict.fromkeys(names))
 
 
 def group(document: TomlDocument, name: str) -> tuple[list[UserRequirement], set[str]]:
     """Return the requirements of a group, and the names of it and the groups that it includes.
 
-    Raises BadGroup and BadProject.
-
-    `name` may have any spelling.
+    `name` may have any spelling. Raises BadGroup and BadProject.
     """
-    if normalize(name) not in (names := group_names(document)):
+    names = group_names(document)
+    if normalize(name) not in names:
         hint = f"its groups: {', '.join(names) or 'none'}"
         raise BadGroup(f"{document.name} has no group {name!r}", hint=hint)
     seen: set[str] = set()
     requirements = []
-    for given in _group(document, (normalize(name),), seen):
+    for given in _group_requirements(document, (normalize(name),), seen):
         assert isinstance(given.origin, Place)
         requirements.append(replace(given, origin=given.origin._replace(group=name)))
     return requirements, seen
 
 
-def _group(
+def _group_requirements(
     document: TomlDocument, chain: tuple[str, ...], seen: set[str]
-) -> Iterator[UserRequirement]:
-    """Yield the requirements of the last group in a chain of includes."""
+) -> list[UserRequirement]:
+    """Return the requirements of the last group in a chain of includes.
+
+    The names of all groups that are read are added to `seen`, and none is read twice.
+    """
     name = chain[-1]
     seen.add(name)
     requirements = listed(document, *_OLD_GROUP) if name == "dev" else []
-    for key in (each for each in document.get(dict, _GROUPS) if normalize(each) == name):
-        for at, item in document.items(object, _GROUPS, key):
+    for group_keys in _keys_for_name(document, (_GROUPS,), name):
+        for keys, item in document.items(object, *group_keys):
             if not isinstance(item, dict):
-                requirements.append(requirement_at(document, at))
+                requirements.append(requirement_at(document, keys))
                 continue
-            included = normalize(document.get(str, *at, "include-group"))
+            included = normalize(document.get(str, *keys, "include-group"))
             if included in chain:
-                raise document.error(at, f"group {included} includes itself", BadGroup)
+                raise document.error(keys, f"group {included} includes itself", BadGroup)
             if included not in group_names(document):
-                raise document.error(at, f"there is no group {included!r} to include", BadGroup)
+                raise document.error(keys, f"there is no group {included!r} to include", BadGroup)
             if included not in seen:
-                requirements += _group(document, (*chain, included), seen)
-    limits = ("tool", "uv", _GROUPS)
-    keys = [(*limits, each) for each in document.get(dict, *limits) if normalize(each) == name]
-    markers = [python_marker(document.get(str, *each, "requires-python")) for each in keys]
-    return (under_markers(each, markers) for each in requirements)
+                requirements += _group_requirements(document, (*chain, included), seen)
+    # uv lets a group be for some Pythons only.
+    markers = [
+        python_marker(document.get(str, *keys, "requires-python"))
+        for keys in _keys_for_name(document, ("tool", "uv", _GROUPS), name)
+    ]
+    return [under_markers(given, markers) for given in requirements]
+
+
+def _keys_for_name(document: TomlDocument, table: Keys, name: str) -> list[Keys]:
+    """Return the keys that lead to each entry of a table whose normalized key is `name`."""
+    return [(*table, key) for key in document.get(dict, *table) if normalize(key) == name]
 
 
 def local_source(source: PackageSource, folder: Path, path: str) -> PackageSource:
@@ -193,11 +210,11 @@ def local_source(source: PackageSource, folder: Path, path: str) -> PackageSourc
 
 
 def located(source: PackageSource, folder: Path, environ: Mapping[str, str]) -> PackageSource:
-    """Return a source with its real URL: one of a project may be relative, or have variables."""
+    """Return a source with its real URL. In a project, it may be relative or have variables."""
     location, mark, fragment = source.url.partition("#")
     if match := _PROJECT_ROOT.fullmatch(location):
         location = match[1]
-    elif re.match(r"[\w+.-]+:/|\$", location):
+    elif _URL_OR_VARIABLE.match(location):
         return replace(source, url=expand_variables(source.url, environ), written=source.url)
     local = local_source(source, folder, unquote(location.removeprefix("file:")))
     if not fragment:

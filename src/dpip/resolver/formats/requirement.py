@@ -21,16 +21,16 @@ _LINE = re.compile(
     (?:\[(?P<extras>[^\]]*)\]\s*)?
     (?:
         @\s*(?P<url>\S+)(?:\s+;(?P<url_marker>.+))?
-        |\((?P<parenthesized>[^();]*)\)\s*(?:;(?P<second_marker>.+))?
+        |\((?P<parenthesized>[^();]*)\)\s*(?:;(?P<parenthesized_marker>.+))?
         |(?P<specifier>[<>=!~][^;)]*)?(?:;(?P<marker>.+))?
     )""",
     re.VERBOSE,
 )
 _EXTRA = re.compile(NAME_PATTERN)
-_SURE = re.compile(
+_PLAIN_SPECIFIER = re.compile(
     r"(?a)(?:[<>]=?|[=!]=)\d{1,9}(?:\.\d{1,9})*(?:,(?:[<>]=?|[=!]=)\d{1,9}(?:\.\d{1,9})*)*"
 )
-"""Specifiers that are valid without further checks. Most are."""
+"""A specifier such as `>=1.2,<2`, which is valid without further checks. Most are like that."""
 
 
 class InvalidRequirement(UsageError):
@@ -45,25 +45,26 @@ def parse(text: str) -> Requirement:
 
     Raises InvalidRequirement.
     """
-    line = text.strip().replace("\t", " ")
+    line = text.strip()
     # Only spaces and tabs separate the parts. In a requirements file, a form feed ends the line.
-    match = _LINE.fullmatch(text.strip()) if line.isprintable() else None
+    is_printable = line.replace("\t", " ").isprintable()
+    match = _LINE.fullmatch(line) if is_printable else None
     if match is None:
         raise InvalidRequirement(f"invalid requirement: {text!r}")
     parts = match.groupdict()
-    marker = parts["marker"] or parts["second_marker"] or parts["url_marker"] or ""
+    marker = parts["marker"] or parts["parenthesized_marker"] or parts["url_marker"] or ""
     return Requirement(
         normalize(parts["name"]),
-        _specifier(parts["specifier"] or parts["parenthesized"] or "", text),
-        _extras(parts["extras"] or "", text),
-        _marker(marker, text),
+        _checked_specifier(parts["specifier"] or parts["parenthesized"] or "", text),
+        _checked_extras(parts["extras"] or "", text),
+        _checked_marker(marker, text),
         parts["url"] or "",
     )
 
 
 def parse_marker(text: str) -> str:
     """Return a marker from a project's settings, which may be empty. Raises InvalidRequirement."""
-    return _marker(unfolded(text), text)
+    return _checked_marker(unfolded(text), text)
 
 
 def unfolded(text: str) -> str:
@@ -71,9 +72,10 @@ def unfolded(text: str) -> str:
     return re.sub(r"[\r\n]+[ \t]*", " ", text)
 
 
-def _specifier(written: str, text: str) -> str:
+def _checked_specifier(written: str, text: str) -> str:
+    """Check a specifier, and return it without spaces. Errors quote the requirement `text`."""
     specifier = written.strip()
-    if not specifier or _SURE.fullmatch(specifier):
+    if not specifier or _PLAIN_SPECIFIER.fullmatch(specifier):
         return specifier
     # Spaces are removed only after the check, because `>=1 0` is not `>=10`.
     clauses = specifier.removesuffix(",").split(",")
@@ -83,7 +85,8 @@ def _specifier(written: str, text: str) -> str:
     return "".join(specifier.split()).removesuffix(",")
 
 
-def _extras(written: str, text: str) -> tuple[str, ...]:
+def _checked_extras(written: str, text: str) -> tuple[str, ...]:
+    """Check a list of extras, and return them normalized. Errors quote the requirement `text`."""
     names = [part.strip() for part in written.split(",")] if written.strip() else []
     for name in names:
         if not _EXTRA.fullmatch(name):
@@ -91,7 +94,8 @@ def _extras(written: str, text: str) -> tuple[str, ...]:
     return tuple(sorted({normalize(name) for name in names}))
 
 
-def _marker(written: str, text: str) -> str:
+def _checked_marker(written: str, text: str) -> str:
+    """Check a marker, and return it stripped. Errors quote the requirement `text`."""
     marker = written.strip()
     if marker:
         try:

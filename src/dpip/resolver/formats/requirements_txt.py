@@ -39,15 +39,20 @@ if TYPE_CHECKING:
 
 _COMMENT = re.compile(r"(^|(?<!\s)\s+)#.*$")
 _OPTIONS_START = re.compile(r"\s(?=--?[a-zA-Z])")
+"""The space between a requirement and its options."""
 _EDITABLE = re.compile(r"(?:-e|--editable)[\s=]*(?=[^\s='\"])")
+"""`-e` before a value without quotes."""
 _SCHEME = re.compile(r"(?:git|hg|svn|bzr)(?:\+[a-z+]+)?://|(?:https?|ftp)://|file:", re.IGNORECASE)
 _NAMED = re.compile(r"(?P<name>[A-Za-z0-9][\w.-]*\s*(?:\[[^\]]*\])?)\s*@\s*(?P<location>.+)")
+"""`name[extras] @ location`."""
 _TRAILING_EXTRAS = re.compile(r"(?P<location>[^#]+?)\s*(?P<extras>\[[^\[\]]*\])")
+"""`location[extras]`."""
 
 MAX_DEPTH = 64
 """How deeply files may include each other."""
 
 REQUIREMENT_OPTIONS = {"--hash", "--config-settings", "--global-option"}
+"""The options that belong to one requirement, and stand on its line."""
 CHOICES = frozenset(
     {"--no-binary", "--only-binary", "--prefer-binary", "--pre", "--all-releases", "--only-final"}
 )
@@ -76,15 +81,15 @@ class Inputs(msgspec.Struct):
     find_links: list[str] = []
     """Folders or web pages with files."""
     written: dict[str, str] = {}
-    """The indexes and --find-links as the user wrote them, where that may differ."""
+    """By the value of an option such as --index-url: its text before variables were expanded."""
     locked_for: dict[str, list[str]] = {}
     """The `environments` of each pylock.toml among the requirements that has some."""
     variable_lines: dict[str, str] = {}
-    """For the values of options that came from a line such as `${OPTIONS}`, that line."""
+    """By each URL that came from a line of one variable, such as `${OPTIONS}`: that line."""
     trusted_hosts: list[str] = []
     """Hosts, perhaps with a port, whose TLS certificates are not verified."""
     no_binary: list[str] = []
-    """Names or ":all:", in order."""
+    """Names or ":all:", for which only source archives are used."""
     only_binary: list[str] = []
     """Names or ":all:", for which only wheels are used."""
     all_releases: list[str] = []
@@ -94,7 +99,7 @@ class Inputs(msgspec.Struct):
     choices: list[tuple[str, str]] = []
     """The `CHOICES` that were applied, in order, each with its value."""
     choices_in_lines: list[tuple[str, str]] = []
-    """Those of them that are lines of requirements files, and not settings of projects."""
+    """The `choices` that are lines of requirements files, and not settings of projects."""
     no_index: bool = False
     """Whether only `find_links` is searched."""
     require_hashes: bool = False
@@ -102,9 +107,9 @@ class Inputs(msgspec.Struct):
     prefer_binary: bool = False
     """Whether an older wheel is preferred to a newer source archive."""
     warnings: list[str] = []
-    """What is ignored, with file and line."""
+    """A message for each option that is ignored, with file and line."""
     problems: list[str] = []
-    """What could not be read, if the reader was told to keep going."""
+    """A message for each line that could not be read, if the reader was told to keep going."""
     requires_python: dict[str, str] = {}
     """The Pythons that each project, script or lock file among the requirements supports."""
 
@@ -113,7 +118,7 @@ class Inputs(msgspec.Struct):
 
         `option` is the long name; an unknown one is ignored. `value` has its variables expanded.
         """
-        if option in CHOICES and (value or option not in options_of_files().with_value):
+        if _is_choice(option, value):
             self.choices.append((option, value))
         match option:
             case "--index-url":
@@ -151,9 +156,15 @@ class Inputs(msgspec.Struct):
         if self.index_url:
             # If a project has named it, there is no line. It replaces pip's settings all the same.
             lines = [("--index-url", self.index_url), *lines]
-        in_force, turned_off = extra_indexes_in_force(configured, lines), self.turned_off_indexes()
+        in_force = extra_indexes_in_force(configured, lines)
+        turned_off = self.turned_off_indexes()
         own = [url for url in self.extra_index_urls if url not in turned_off]
         return own + [url for url in configured if url in in_force and url not in own]
+
+
+def _is_choice(option: str, value: str) -> bool:
+    """Return whether an option is one of the `CHOICES`, and has a value if it needs one."""
+    return option in CHOICES and (bool(value) or option not in options_of_files().with_value)
 
 
 def parse_requirement(
@@ -167,7 +178,7 @@ def parse_requirement(
 
     `origin` says in messages where the user wrote it, such as "requirements.txt, line 3".
     """
-    return _given(text.strip(), working_directory, {}, origin, editable=editable)
+    return _parse_given(text.strip(), working_directory, {}, origin, editable=editable)
 
 
 def parse_hash(value: str) -> str:
@@ -191,7 +202,7 @@ class _OpenFile(NamedTuple):
 
     location: str
     shown: str
-    """For messages and comments. A URL has no credentials and no query, and keeps its variables."""
+    """The location for messages and comments. A URL keeps its variables, and shows no secret."""
 
 
 class RequirementsReader(msgspec.Struct):
@@ -212,7 +223,8 @@ class RequirementsReader(msgspec.Struct):
     """Whether an invalid line is added to `inputs.problems` instead of raising an error."""
     names_lines: bool = True
     """Whether messages have line numbers. They would mislead if the text was generated."""
-    _open: list[_OpenFile] = []
+    _open_files: list[_OpenFile] = []
+    """The files that are being read, each included by the one before."""
 
     def __post_init__(self) -> None:
         # uv defines this variable.
@@ -227,52 +239,68 @@ class RequirementsReader(msgspec.Struct):
         return self._read(_OpenFile(location, bare_url(location)), constraints=constraints)
 
     def _read(self, file: _OpenFile, *, constraints: bool) -> Inputs:
-        if any(os.path.normpath(file.location) == os.path.normpath(x.location) for x in self._open):
-            chain = " → ".join(each.shown for each in self._open)
+        open_paths = [os.path.normpath(outer.location) for outer in self._open_files]
+        if os.path.normpath(file.location) in open_paths:
+            chain = " → ".join(outer.shown for outer in self._open_files)
             raise BadLine(f"{file.shown} includes itself: {chain}")
-        if len(self._open) == MAX_DEPTH:
+        if len(self._open_files) == MAX_DEPTH:
             raise BadLine(f"files are included too deeply: the limit is {MAX_DEPTH} levels")
         text = self.text_of(file.location)
         if text.lstrip().startswith("{"):
             raise BadLine(
                 f"{file.shown} is JSON, which is no input; write a pylock.toml, and name that"
             )
-        self._open.append(file)
+        self._open_files.append(file)
         for number, line in logical_lines(text):
             origin = Place(file.shown, number) if self.names_lines else file.shown
             try:
-                self._line(line, origin, constraints=constraints)
+                self._read_line(line, origin, constraints=constraints)
             except (UsageError, ValueError) as error:
                 located = _with_origin(error, origin)
                 if not self.keep_going:
                     raise located from None
                 self.inputs.problems.append(located.message)
-        self._open.pop()
+        self._open_files.pop()
         return self.inputs
 
-    def _line(self, line: str, origin: Origin, *, constraints: bool) -> None:
-        if VARIABLE.fullmatch(line) and (value := self._expand(line)).startswith("-"):
-            self.inputs.variable_lines |= {x: line for _, x in parse_options(value) if "://" in x}
-            line = value
+    def _read_line(self, line: str, origin: Origin, *, constraints: bool) -> None:
+        """Add the requirement of a logical line to `inputs`, or obey its options."""
+        line = self._with_options_of_variable(line)
         if editable := _EDITABLE.match(line):
             # Without quotes too, this may have spaces: `-e name @ URL ; marker`.
             line = line[editable.end() :]
-        into = self.inputs.constraints if constraints else self.inputs.requirements
         if editable or not line.startswith("-"):
             text, *rest = _OPTIONS_START.split(line, maxsplit=1)
-            options = parse_options("".join(rest))
-            into.append(self._requirement(text.strip(), options, origin, editable=bool(editable)))
-        elif (listed := list(parse_options(line)))[0][0] == "--editable":
-            into.append(self._requirement(listed[0][1], listed[1:], origin, editable=True))
+            own_options = parse_options("".join(rest))
+            given = self._requirement(text.strip(), own_options, origin, editable=bool(editable))
         else:
-            # Within one line, pip applies `--index-url` first, so it turns off none of that line.
-            for option, written in sorted(listed, key=lambda each: each[0] != "--index-url"):
-                self._option(option, written, origin)
+            options = list(parse_options(line))
+            first_option, first_value = options[0]
+            if first_option != "--editable":
+                self._obey_all(options, origin)
+                return
+            given = self._requirement(first_value, options[1:], origin, editable=True)
+        if constraints:
+            self.inputs.constraints.append(given)
+        else:
+            self.inputs.requirements.append(given)
+
+    def _with_options_of_variable(self, line: str) -> str:
+        """Return the options for a line that is one variable with options; else the line itself."""
+        if not VARIABLE.fullmatch(line):
+            return line
+        expanded = self._expand(line)
+        if not expanded.startswith("-"):
+            return line
+        urls = [value for _, value in parse_options(expanded) if "://" in value]
+        self.inputs.variable_lines |= dict.fromkeys(urls, line)
+        return expanded
 
     def _requirement(
         self, text: str, options: Iterable[tuple[str, str]], origin: Origin, *, editable: bool
     ) -> UserRequirement:
-        given = _given(text, self.working_directory, self.environ, origin, editable=editable)
+        """Parse a requirement, with the hashes and settings among the options of its line."""
+        given = _parse_given(text, self.working_directory, self.environ, origin, editable=editable)
         hashes = []
         settings = []
         for option, value in options:
@@ -284,7 +312,7 @@ class RequirementsReader(msgspec.Struct):
                 where = "" if option in REQUIREMENT_OPTIONS else " after a requirement"
                 self.inputs.warnings.append(f"{origin}: {option} is ignored{where}")
         # Settings such as `editable_mode` do not change a project's metadata.
-        if any(not each.startswith("editable") for each in settings):
+        if any(not setting.startswith("editable") for setting in settings):
             self.inputs.warnings.append(
                 f"{origin}: --config-settings is written out, but not used in builds"
             )
@@ -293,11 +321,18 @@ class RequirementsReader(msgspec.Struct):
     def _expand(self, text: str) -> str:
         return expand_variables(text, self.environ)
 
-    def _option(self, option: str, written: str, origin: Origin) -> None:
-        value = self._expand(written)
+    def _obey_all(self, options: Iterable[tuple[str, str]], origin: Origin) -> None:
+        """Obey the options of one line."""
+        # pip applies `--index-url` first, so it turns off no extra index of the same line.
+        for option, written in sorted(options, key=lambda pair: pair[0] != "--index-url"):
+            self._obey(option, written, origin)
+
+    def _obey(self, option: str, written: str, origin: Origin) -> None:
+        """Obey one option. `written` is its value before variables are expanded."""
+        value, current = self._expand(written), self._open_files[-1]
         if option in {"--requirement", "--constraint"}:
-            included = _included(self._open[-1], value, written)
-            if is_on_web(self._open[-1].location) and not is_on_web(included.location):
+            included = _included(current, value, written)
+            if is_on_web(current.location) and not is_on_web(included.location):
                 # Any line of a local file could pass for a package, and be sent to an index.
                 raise BadLine(f"a file on the web cannot include {written}")
             # As in pip, `-r` gives requirements even in a constraints file.
@@ -305,17 +340,18 @@ class RequirementsReader(msgspec.Struct):
         elif option in REQUIREMENT_OPTIONS | {"--editable"}:
             self.inputs.warnings.append(f"{origin}: {option} is ignored here")
         elif option == "--find-links":
-            relative = value if "://" in value else _relative(self._open[-1].location, value)
-            self.inputs.find_links.append(relative if self.is_there(relative) else value)
+            beside_file = value if "://" in value else _relative_to(current.location, value)
+            self.inputs.find_links.append(beside_file if self.is_there(beside_file) else value)
             self.inputs.written[value] = written
         else:
-            count = len(self.inputs.choices)
             self.inputs.apply(option, value)
-            self.inputs.choices_in_lines += self.inputs.choices[count:]
+            if _is_choice(option, value):
+                self.inputs.choices_in_lines.append((option, value))
             self.inputs.written[value] = written
 
 
 def _with_origin(error: UsageError | ValueError, origin: Origin) -> UsageError:
+    """Return an error that names its file and line. One from an included file does so already."""
     if not isinstance(error, UsageError):
         return BadLine(f"{origin}: {error}", origin=str(origin))
     if error.context.get("origin"):
@@ -332,32 +368,35 @@ def apply_names(value: str, names: list[str], opposite: list[str]) -> None:
     Both lists are changed in place.
     """
     for part in filter(None, map(str.strip, value.split(","))):
-        if part in {ALL, ":none:"}:
-            names[:] = [ALL] if part == ALL else []
-            if part == ALL:
-                opposite.clear()
-            continue
-        name = normalize(part)
-        names.append(name)
-        opposite[:] = [each for each in opposite if each != name]
+        if part == ALL:
+            names[:] = [ALL]
+            opposite.clear()
+        elif part == ":none:":
+            names.clear()
+        else:
+            name = normalize(part)
+            names.append(name)
+            opposite[:] = [other for other in opposite if other != name]
 
 
 def logical_lines(text: str) -> Iterator[tuple[int, str]]:
-    """Yield (line number from 1, line). Joins continuations and removes comments."""
-    start = 0
-    parts: list[str] = []
-    # The empty line ends a continuation at the end of the text.
-    for number, line in enumerate([*text.removeprefix("\ufeff").splitlines(), ""], 1):
-        start = start if parts else number
+    """Yield each line with its number from 1. Continued lines are joined, and comments removed."""
+    lines = text.removeprefix("\ufeff").splitlines()
+    first_number = 0
+    continued: list[str] = []
+    # The added empty line ends a continuation at the end of the text.
+    for number, line in enumerate([*lines, ""], 1):
+        if not continued:
+            first_number = number
         if line.endswith("\\") and not line.lstrip().startswith("#"):
-            parts.append(line.strip("\\"))
+            continued.append(line.strip("\\"))
             continue
-        # A comment line ends a continued line.
-        ended = f" {line}" if line.startswith("#") else line
-        joined = _COMMENT.sub("", "".join([*parts, ended])).strip()
-        parts = []
+        # A comment line ends a continued line. Only after a space does `#` begin a comment.
+        last_part = f" {line}" if line.startswith("#") else line
+        joined = _COMMENT.sub("", "".join([*continued, last_part])).strip()
+        continued = []
         if joined:
-            yield start, joined
+            yield first_number, joined
 
 
 def split_argv(text: str) -> list[str]:
@@ -375,9 +414,8 @@ def parse_options(line: str) -> Iterator[tuple[str, str]]:
     for argument in table.parse(split_argv(line)):
         option = f"--{argument.name}"
         if option not in table.names:
-            raise BadLine(
-                f"unknown option {argument.spelling or argument.value.partition('=')[0]!r}"
-            )
+            spelling = argument.spelling or argument.value.partition("=")[0]
+            raise BadLine(f"unknown option {spelling!r}")
         if option in table.with_value and not argument.value:
             raise BadLine(f"{option} requires a value")
         if argument.fault:
@@ -387,7 +425,7 @@ def parse_options(line: str) -> Iterator[tuple[str, str]]:
 
 def _included(parent: _OpenFile, value: str, written: str) -> _OpenFile:
     """Return the file of a `-r` or `-c`. `written` is its value before variables are expanded."""
-    location = _relative(parent.location, value)
+    location = _relative_to(parent.location, value)
     if "://" not in location:
         # pip removes `..` from the text, where the system would first follow a link.
         return _OpenFile(PurePath(os.path.normpath(location)).as_posix(), location)
@@ -395,73 +433,103 @@ def _included(parent: _OpenFile, value: str, written: str) -> _OpenFile:
     shown = bare_url(written).partition("?")[0]
     if "://" in value:
         return _OpenFile(location, shown)
-    return _OpenFile(location, _relative(parent.shown, shown))
+    return _OpenFile(location, _relative_to(parent.shown, shown))
 
 
-def _relative(location: str, nested: str) -> str:
+def _relative_to(location: str, nested: str) -> str:
+    """Return the path or URL that `nested` means when the file at `location` names it."""
     if "://" in location:
         return urljoin(location, nested)
     return nested if _SCHEME.match(nested) else (PurePath(location).parent / nested).as_posix()
 
 
-def _given(
+def _parse_given(
     text: str, working_directory: str, environ: Mapping[str, str], origin: Origin, *, editable: bool
 ) -> UserRequirement:
+    """Parse a requirement without its options: a specifier, a URL, a path or a repository."""
     expanded = expand_variables(text, environ)
-    head, location, marker = _split(expanded, is_path=editable)
-    if not location:
+    reference = _direct_reference(expanded, is_path=editable)
+    if reference is None:
         return UserRequirement(requirement_line.parse(expanded.removesuffix(";")), origin)
-    url = _url(location, working_directory)
+    url = _absolute_url(reference.location, working_directory)
     check_fragment(url)
-    if not head[:1].isalnum() and (egg := fragment(url).get("egg")):
-        named = requirement_line.parse(egg)
-        head = named.name + (head or f"[{','.join(named.extras)}]")
-    has_name = head[:1].isalnum()
-    parsed = requirement_line.parse(f"{'' if has_name else 'x'}{head};{marker}".removesuffix(";"))
-    wanted = Requirement(parsed.name if has_name else "", "", parsed.extras, parsed.marker, url)
-    written = _split(text, is_path=True)[1]
-    if expand_variables(written, environ) != location:
-        # A variable has more than the location in it, so it cannot stand in its place.
-        used = {name: environ[name] for name in VARIABLE.findall(text) if name in environ}
-        written = with_variables(location, used)
-        if expand_variables(written, environ) != location:
-            written = location
+    wanted = _requirement_at(url, reference)
+    written = _location_as_written(text, reference.location, environ)
     return UserRequirement(wanted, origin, editable=editable, written=written)
 
 
-def _split(text: str, *, is_path: bool) -> tuple[str, str, str]:
-    """Return name with extras, location and marker; the location is empty for a specifier.
+class _DirectReference(NamedTuple):
+    """The pieces of a requirement on a URL or a path. Those that it lacks are empty."""
+
+    name_and_extras: str
+    """`lamp[led]`, `lamp`, or only `[led]`."""
+    location: str
+    marker: str
+
+
+def _direct_reference(text: str, *, is_path: bool) -> _DirectReference | None:
+    """Split a requirement on a URL or a path; return None for one such as `lamp>=2`.
 
     With `is_path`, a string that may be a name or a path is a path.
     """
-    named = _NAMED.fullmatch(text)
-    head, text = (named["name"], named["location"]) if named else ("", text)
-    # A URL may contain a semicolon.
-    separator = r"\s+;|;\s" if _SCHEME.match(text) or named else ";"
-    location, marker, *_ = (*(each.strip() for each in re.split(separator, text, maxsplit=1)), "")
-    if not named and (match := _TRAILING_EXTRAS.fullmatch(location)):
-        location, head = match["location"], match["extras"]
-    is_word = named and " " not in location
-    if is_word or is_path or _SCHEME.match(location) or _is_path(location):
-        return head, location, marker
-    return "", "", ""
+    name_and_extras = ""
+    if named := _NAMED.fullmatch(text):
+        name_and_extras, text = named["name"], named["location"]
+    # A URL may contain a semicolon, so there the one before a marker needs a space beside it.
+    separator = r"\s+;|;\s" if named or _SCHEME.match(text) else ";"
+    location, *after = re.split(separator, text, maxsplit=1)
+    location, marker = location.strip(), "".join(after).strip()
+    if not named and (with_extras := _TRAILING_EXTRAS.fullmatch(location)):
+        location, name_and_extras = with_extras["location"], with_extras["extras"]
+    is_word_after_name = named and " " not in location
+    is_direct = is_word_after_name or is_path or _SCHEME.match(location) or _is_path(location)
+    return _DirectReference(name_and_extras, location, marker) if location and is_direct else None
+
+
+def _requirement_at(url: str, reference: _DirectReference) -> Requirement:
+    """Return the requirement on a URL. Its name may be from `#egg=`, or else is empty."""
+    name_and_extras = reference.name_and_extras
+    has_name = name_and_extras[:1].isalnum()
+    if not has_name and (egg := fragment(url).get("egg")):
+        of_egg = requirement_line.parse(egg)
+        extras = name_and_extras or f"[{','.join(of_egg.extras)}]"
+        name_and_extras, has_name = of_egg.name + extras, True
+    if not has_name:
+        name_and_extras = f"x{name_and_extras}"  # The parser of extras and markers needs a name.
+    parsed = requirement_line.parse(f"{name_and_extras};{reference.marker}".removesuffix(";"))
+    name = parsed.name if has_name else ""
+    return Requirement(name, extras=parsed.extras, marker=parsed.marker, url=url)
+
+
+def _location_as_written(text: str, location: str, environ: Mapping[str, str]) -> str:
+    """Return the expanded `location` of the requirement `text` with the user's variables again."""
+    reference = _direct_reference(text, is_path=True)
+    if reference and expand_variables(reference.location, environ) == location:
+        return reference.location
+    # A variable has more than the location in it, so it cannot stand in its place.
+    used = {name: environ[name] for name in VARIABLE.findall(text) if name in environ}
+    written = with_variables(location, used)
+    return written if expand_variables(written, environ) == location else location
 
 
 def _is_path(text: str) -> bool:
-    head = re.split(r"[<>=!~;@]", text, maxsplit=1)[0]
+    """Return whether pip takes a requirement for a path, and not for a name."""
+    before_operator = re.split(r"[<>=!~;@]", text, maxsplit=1)[0]
+    has_folder = "/" in before_operator or os.sep in before_operator
     is_archive = text.lower().endswith(ARCHIVE_SUFFIXES)
-    return text.startswith(".") or "/" in head or os.sep in head or is_archive
+    return text.startswith(".") or has_folder or is_archive
 
 
-def _url(location: str, working_directory: str) -> str:
-    """Return the absolute URL of a location."""
+def _absolute_url(location: str, working_directory: str) -> str:
+    """Return the URL for a path, or for a URL as a requirements file may write it."""
     if "://" in location and not location.lower().startswith("file:"):
         return re.sub(r"^git://", "git+git://", location)
-    path, mark, rest = location.partition("#")
+    path, mark, after_mark = location.partition("#")
     if absolute := re.fullmatch(r"(?i)file:(?://localhost|/{2,3})(/.*)", path):
-        return f"file://{absolute[1]}{mark}{rest}"
+        return f"file://{absolute[1]}{mark}{after_mark}"
     if re.match(r"(?i)file://[^.]", path):
         return location  # A drive or a share of Windows.
     if path.lower().startswith("file:"):
-        path = unquote(re.sub(r"^.{5}(?://)?", "", path))
-    return file_url(str(PurePath(working_directory, path))) + mark + rest
+        # Such as `file:lib` and `file://./lib`, which are relative.
+        path = unquote(path[len("file:") :].removeprefix("//"))
+    return file_url(str(PurePath(working_directory, path))) + mark + after_mark

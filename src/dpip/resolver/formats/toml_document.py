@@ -22,9 +22,14 @@ Keys = tuple[str | int, ...]
 """The way to a value: keys of tables, and positions in arrays."""
 Value = TypeVar("Value")
 
-_PART = r"""[\w+:-]+|"(?:[^"\\\n]|\\.)*"|'[^'\n]*'"""
-_TOKEN = rf"""\#.*|[\[\]{{}},=\n]|\"\"\"(?:[^\\]|\\[\s\S])*?"{{3,5}}|'''[\s\S]*?'{{3,5}}|{_PART}"""
-_BLOCK = r"(?m)^# /// (?P<type>[a-zA-Z0-9-]+)$\s(?P<content>(?:^#(?:| .*)$\s)+)^# ///$"
+_WORD = r"""[\w+:-]+|"(?:[^"\\\n]|\\.)*"|'[^'\n]*'"""
+"""A bare key, a piece of a number or a date, or a string on one line."""
+_LONG_STRING = r"""\"\"\"(?:[^\\]|\\[\s\S])*?"{3,5}|'''[\s\S]*?'{3,5}"""
+_PUNCTUATION = r"[\[\]{},=\n]"
+_COMMENT = r"\#.*"
+_TOKEN = f"{_COMMENT}|{_PUNCTUATION}|{_LONG_STRING}|{_WORD}"
+_METADATA_BLOCK = r"(?m)^# /// (?P<type>[a-zA-Z0-9-]+)$\s(?P<content>(?:^#(?:| .*)$\s)+)^# ///$"
+"""A block of inline metadata in a script, as PEP 723 defines it."""
 _KINDS = {str: "a string", bool: "true or false", list: "a list", dict: "a table"}
 
 
@@ -117,16 +122,21 @@ def script_metadata(text: str, name: str) -> TomlDocument:
     `name` is that of its file, for messages. Raises BadScript and BadProject.
     """
     text = text.replace("\r\n", "\n")
-    blocks = [match for match in re.finditer(_BLOCK, text) if match["type"] == "script"]
-    if len(blocks) != 1:
-        raise BadScript(f"{name} has {'several blocks' if blocks else 'no block'} '# /// script'")
-    above = "\n" * text.count("\n", 0, blocks[0].start("content"))
-    return TomlDocument(above + re.sub(r"(?m)^# ?", "", blocks[0]["content"]), name)
+    blocks = [match for match in re.finditer(_METADATA_BLOCK, text) if match["type"] == "script"]
+    if not blocks:
+        raise BadScript(f"{name} has no block '# /// script'")
+    if len(blocks) > 1:
+        raise BadScript(f"{name} has several blocks '# /// script'")
+    [block] = blocks
+    lines_above = text.count("\n", 0, block.start("content"))
+    uncommented = re.sub(r"(?m)^# ?", "", block["content"])
+    return TomlDocument("\n" * lines_above + uncommented, name)
 
 
 def dotted(keys: Keys) -> str:
     """Return keys as they are written in messages: `tool.uv.index[0].url`."""
-    return "".join(f"[{key}]" if isinstance(key, int) else f".{key}" for key in keys).lstrip(".")
+    parts = (f"[{key}]" if isinstance(key, int) else f".{key}" for key in keys)
+    return "".join(parts).lstrip(".")
 
 
 class _Scanner:
@@ -136,48 +146,61 @@ class _Scanner:
         self.lines: dict[Keys, int] = {}
         self._line = 1
         tokens: list[str] = re.findall(_TOKEN, f"{text}\n")
-        self._tokens = deque(each for each in tokens if not each.startswith("#"))
-        self._rows: dict[Keys, int] = {}
+        self._tokens = deque(token for token in tokens if not token.startswith("#"))
+        self._last_rows: dict[Keys, int] = {}
         """The position of the last row in each array of tables."""
         table: Keys = ()
         while self._tokens:
             if self._accept("["):
-                table = self._header()
+                table = self._read_header()
             elif not self._accept("\n", "]"):
-                self._value(self._key(table, end="="))
+                self._read_value(self._read_key(table, end="="))
 
-    def _header(self) -> Keys:
+    def _read_header(self) -> Keys:
+        """Read `[table]` or `[[array]]` after its first bracket, and return the table's keys."""
         is_row = self._accept("[")
-        table = self._key((), end="]")
+        table = self._read_key((), end="]")
         if is_row:
-            self._rows[table] = self._rows.get(table, -1) + 1
-            table += (self._rows[table],)
+            self._last_rows[table] = self._last_rows.get(table, -1) + 1
+            table += (self._last_rows[table],)
             self.lines[table] = self._line
         return table
 
-    def _key(self, keys: Keys, *, end: str) -> Keys:
-        """Read a dotted key below `keys`. Behind an array of tables, it is in the last row."""
+    def _read_key(self, keys: Keys, *, end: str) -> Keys:
+        """Read a dotted key below `keys`, up to the token `end`, and return all keys to it."""
         while not self._accept(end):
-            row = (self._rows[keys],) if keys in self._rows else ()
-            keys += (*row, self._take().strip("\"'"))
+            if keys in self._last_rows:
+                # A key below an array of tables belongs to its last row.
+                keys += (self._last_rows[keys],)
+            keys += (self._take().strip("\"'"),)
             self.lines.setdefault(keys, self._line)
         return keys
 
-    def _value(self, keys: Keys) -> None:
+    def _read_value(self, keys: Keys) -> None:
+        """Read the value that `keys` lead to, with all that it contains."""
         self.lines.setdefault(keys, self._line)
-        opening, position = self._take(), 0
+        opening = self._take()
+        position = 0
         while opening in {"[", "{"} and not self._accept("]", "}"):
-            if not self._accept(",", "\n"):
-                self._value((*keys, position) if opening == "[" else self._key(keys, end="="))
+            if self._accept(",", "\n"):
+                continue
+            if opening == "[":
+                self._read_value((*keys, position))
                 position += 1
+            else:
+                self._read_value(self._read_key(keys, end="="))
         # A number with a dot, or a date with a time, has further tokens.
         while self._tokens[0] not in {",", "]", "}", "\n"}:
             self._take()
 
     def _accept(self, *wanted: str) -> bool:
-        """Take the next token if it is one of these."""
-        return self._tokens[0] in wanted and bool(self._take())
+        """Take the next token if it is one of the `wanted`, and return whether it was."""
+        if self._tokens[0] not in wanted:
+            return False
+        self._take()
+        return True
 
     def _take(self) -> str:
+        """Remove the next token and return it, counting the lines that it ends."""
         self._line += self._tokens[0].count("\n")
         return self._tokens.popleft()
