@@ -101,6 +101,12 @@ def test_a_yank_shows_at_once(index, is_named):
         assert "lamp 1.0 is yanked: flickers" in dpip("outdated").stdout
 
 
+def test_the_reason_for_a_yank_is_not_taken_for_that_of_a_block(index):
+    index.projects["lamp"][0] = replace(LAMP, yanked="by mistake")
+    write({"requirements.txt": "lamp==1.0"})
+    assert "lamp 1.0 is yanked: by mistake" in dpip("outdated").stdout
+
+
 @pytest.mark.parametrize(
     "requirements",
     [

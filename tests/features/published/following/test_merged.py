@@ -82,6 +82,15 @@ def test_index_decides_about_its_files_and_upstream_adds_the_others(both: BothSi
     assert list(both.saved.refused()) == [CONFLICTING]
 
 
+def test_a_conflict_of_one_index_is_saved_for_the_next_too(both: BothSides, tmp_path: Path) -> None:
+    """In an outage, only what is saved keeps the next index from bringing the file back."""
+    second, saved = FakeIndex(), SavedListings(tmp_path / "second")
+    second.add("demo", CONFLICTING, b"forged")
+    pages = MergedPages(second, both.pages(), saved, both.catalog, PublisherTimeout(60))
+    assert CONFLICTING not in names(asyncio.run(pages.fetch("demo", None)))
+    assert list(saved.refused()) == [CONFLICTING]
+
+
 @pytest.mark.parametrize(
     ("ours", "theirs", "merged"),
     [(None, "bad", "bad"), (None, "", ""), ("", None, ""), (None, None, None)],
