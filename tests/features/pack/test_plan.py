@@ -426,3 +426,14 @@ def test_a_module_is_not_overwritten_but_an_earlier_result_is(
     assert "is an input" in dpip(*command).stderr
     module.unlink()
     assert [dpip(*command).returncode for _ in range(2)] == [0, 0]
+
+
+def test_warnings_about_pip_are_left_out(
+    index: FixtureIndex, tmp_path: Path, capsys: Capture
+) -> None:
+    index.add("app", app("lib[absent]"))
+    index.add("lib", wheel("lib", "1.0", requires_python=">=3,<3.9"))
+    pack(tmp_path, index, "app")
+    warnings = capsys.readouterr().err
+    assert "lib has no extra" in warnings
+    assert "lib 1.0 requires" not in warnings

@@ -22,7 +22,7 @@ from dpip.features.mirror.sync.plan import apply_changed_rules
 from dpip.features.mirror.sync.queue import coverage
 from dpip.features.mirror.sync.sync import Sync
 from dpip.simple.model import Project
-from dpip.simple.repository import ProjectNotFound, UpstreamUnavailable
+from dpip.simple.repository import AccessDenied, ProjectNotFound, UpstreamUnavailable
 from dpip.store.catalog.catalog import Catalog
 from dpip.store.catalog.records import PageRecord
 
@@ -412,3 +412,19 @@ def test_the_stored_files_of_a_project_get_no_task(follower: Follower, stored: i
     with recorded_calls(Sync, "_file") as tasks:
         assert follower.sync().files == 1
     assert len(tasks) == 1
+
+
+@pytest.mark.parametrize("is_hidden", [False, True])
+def test_only_a_hidden_project_gets_the_advice_to_deny_it(
+    follower: Follower, monkeypatch: pytest.MonkeyPatch, *, is_hidden: bool
+) -> None:
+    follower.release("a", "1.0", 1)
+    refusal = AccessDenied("the index refuses", status=404)
+    refusal.is_hidden = is_hidden
+
+    async def refuse(*_: Any) -> Any:
+        raise refusal
+
+    monkeypatch.setattr(follower.mirror.index, "fetch", refuse)
+    assert follower.sync().failed == 1
+    assert ("`deny`" in follower.worklist.failing(9)[0].problem) == is_hidden
