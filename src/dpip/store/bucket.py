@@ -389,7 +389,7 @@ class BucketArchives:
         return self.send(source, sha256, filename)
 
     def send(self, source: Path, sha256: str, filename: str) -> StoredArchive:
-        """Upload a verified file and list it, without a claim. The file stays where it is."""
+        """Upload a verified file and list it, without a claim. A local archive of it is removed."""
         size = source.stat().st_size
         etag = self.objects.upload(f"{sha256}/archive", source)
         if self.copies is not None:

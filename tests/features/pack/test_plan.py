@@ -432,8 +432,9 @@ def test_warnings_about_pip_are_left_out(
     index: FixtureIndex, tmp_path: Path, capsys: Capture
 ) -> None:
     index.add("app", app("lib[absent]"))
-    index.add("lib", wheel("lib", "1.0", requires_python=">=3,<3.9"))
+    index.add("lib", wheel("lib", "1.0", requires=["bulb (>=1.*)"]))
+    index.add("bulb", wheel("bulb", "1.0"))
     pack(tmp_path, index, "app")
     warnings = capsys.readouterr().err
     assert "lib has no extra" in warnings
-    assert "lib 1.0 requires" not in warnings
+    assert "bulb (>=1.*)" not in warnings
