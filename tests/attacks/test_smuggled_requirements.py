@@ -22,7 +22,7 @@ from dpip.resolver import Pin, Solution
 from dpip.resolver.formats.portable import portable
 from dpip.resolver.formats.requirements_txt import Inputs
 from dpip.resolver.locking import as_requirements
-from dpip.resolver.places import Place
+from dpip.resolver.places import RequirementPlace
 from dpip.resolver.search.facts import CandidateFile, Dependencies, Requirement
 
 pytestmark = pytest.mark.promise(name="hostile-values")
@@ -132,7 +132,7 @@ def test_the_source_in_a_repository_cannot_add_to_a_lock_file(
 def test_a_file_name_cannot_leave_its_comment() -> None:
     file = CandidateFile("lamp-1.0.tar.gz", "", "sdist")
     pin = Pin("lamp", "1.0", file, (file,), Dependencies("lamp", "1.0"), file)
-    pin = msgspec.structs.replace(pin, origins=frozenset([Place("a\fhidden", 1)]))
+    pin = msgspec.structs.replace(pin, origins=frozenset([RequirementPlace("a\fhidden", 1)]))
     assert as_requirements(Solution((pin,))) == "lamp==1.0\n    # via -r a\\x0chidden\n"
 
 

@@ -38,7 +38,7 @@ from dpip.resolver.formats.requirements_txt import RequirementsReader
 from dpip.resolver.formats.toml_document import BadProject, TomlDocument, script_metadata
 from dpip.resolver.locations import file_url, project_folder
 from dpip.resolver.names import normalize
-from dpip.resolver.places import Place
+from dpip.resolver.places import RequirementPlace
 from dpip.resolver.search.facts import PackageSource, Requirement
 from dpip.resolver.search.request import (
     ALL,
@@ -162,7 +162,7 @@ class ProjectReader:
                 "", "", tuple(sorted(map(normalize, extras))), url=file_url(project.folder)
             )
             given = UserRequirement(
-                wanted, Place(path), only_dependencies=True, all_extras=all_extras
+                wanted, RequirementPlace(path), only_dependencies=True, all_extras=all_extras
             )
             self.inputs.requirements.append(given)
             used.extras.update(wanted.extras)
@@ -172,7 +172,7 @@ class ProjectReader:
         if may_build and has_only_members:
             # For `uv lock` and `uv sync`, such a root stands for all its members.
             for member in project.members.values():
-                given = UserRequirement(Requirement(member.name), Place(path))
+                given = UserRequirement(Requirement(member.name), RequirementPlace(path))
                 used.requirements.append(given)
         known = [extra for extra in parts if extra]  # "" has the plain dependencies.
         extras = known if extras is None else [*map(normalize, extras)]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import NamedTuple
 
 
-class Place(NamedTuple):
+class RequirementPlace(NamedTuple):
     """The file in which the user wrote a requirement. `str` gives it as messages name it."""
 
     file: str
@@ -20,5 +20,5 @@ class Place(NamedTuple):
         return f"{self.file}, {part}{group}"
 
 
-Origin = Place | str
+Origin = RequirementPlace | str
 """Where a requirement is from: its place in a file, or words such as "the command line"."""

@@ -71,7 +71,7 @@ def packable_python(text: str) -> NamedPython:
 
 
 @dataclass(frozen=True, slots=True)
-class Release:
+class PackedRelease:
     """A version of a project, which has its normalized name."""
 
     project: str
@@ -95,7 +95,7 @@ class PackedEnvironment:
     program: PackedProgram
     platform: str
     """Where it runs, in words."""
-    release: Release | None
+    release: PackedRelease | None
     """The release of the first package that the user named."""
 
     @property
@@ -306,7 +306,7 @@ class PackPlanner:
         return PackedEnvironment(
             (3, minor, patch), below, variables, tuple(wheels), tags, program,
             _platform_of(request.target, variables, tags),
-            Release(first_pin.name, first_pin.version) if first_pin else None,
+            PackedRelease(first_pin.name, first_pin.version) if first_pin else None,
         )  # fmt: skip
 
     def _is_here(self, target: Target) -> bool:
@@ -388,7 +388,7 @@ def _surprises(environments: Sequence[PackedEnvironment]) -> Iterator[str]:
     hosts = {urlsplit(wheel.url).hostname or "" for each in environments for wheel in each.wheels}
     if any(host in {"localhost", "::1"} or host.startswith("127.") for host in hosts):
         yield "other machines cannot reach this index; use --include"
-    by_release: dict[Release | None, list[PackedEnvironment]] = {}
+    by_release: dict[PackedRelease | None, list[PackedEnvironment]] = {}
     for environment in environments:
         by_release.setdefault(environment.release, []).append(environment)
     if len(by_release) > 1:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 from dpip.base.packages.requirement_lines import format_line
 from dpip.resolver.formats.portable import requested_revision, requirement_text
-from dpip.resolver.places import Place
+from dpip.resolver.places import RequirementPlace
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable
@@ -117,7 +117,7 @@ def _options_for(origins: Iterable[Origin], option: str) -> set[str]:
     return {
         f"--group {place.file}:{place.group}" if place.group else f"{option} {place.file}"
         for place in origins
-        if isinstance(place, Place)
+        if isinstance(place, RequirementPlace)
     }
 
 

@@ -18,7 +18,7 @@ from dpip.base.secrets.url_secrets import bare_url, expand_variables
 from dpip.resolver.formats.lock_parser import BadLockFile, parse_pylock
 from dpip.resolver.formats.requirements_txt import RequirementsReader
 from dpip.resolver.locations import relative_path
-from dpip.resolver.places import Place
+from dpip.resolver.places import RequirementPlace
 from dpip.resolver.search.facts import PackageSource
 
 if TYPE_CHECKING:
@@ -46,7 +46,7 @@ def add_pylock(
     generated = "\n".join(dict.fromkeys(lines))
     reader = RequirementsReader(lambda _: generated, str(Path.cwd()), environ, names_lines=False)
     parsed = reader.read(location)
-    requirements = [replace(given, origin=Place(shown)) for given in parsed.requirements]
+    requirements = [replace(given, origin=RequirementPlace(shown)) for given in parsed.requirements]
     if constraints:
         inputs.constraints += requirements
     else:
@@ -70,7 +70,7 @@ def _sources(
         if package.index:
             source = PackageSource(
                 name,
-                str(Place(shown)),
+                str(RequirementPlace(shown)),
                 index=expand_variables(package.index, environ),
                 written=package.index,
                 marker=package.marker,

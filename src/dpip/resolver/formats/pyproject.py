@@ -19,7 +19,7 @@ from dpip.resolver.formats import requirement as requirement_line
 from dpip.resolver.formats.toml_document import BadProject
 from dpip.resolver.locations import file_url, relative_path
 from dpip.resolver.names import normalize
-from dpip.resolver.places import Place
+from dpip.resolver.places import RequirementPlace
 from dpip.resolver.search.request import UserRequirement
 
 if TYPE_CHECKING:
@@ -160,7 +160,7 @@ def group(document: TomlDocument, name: str) -> tuple[list[UserRequirement], set
     seen: set[str] = set()
     requirements = []
     for given in _group_requirements(document, (normalize(name),), seen):
-        assert isinstance(given.origin, Place)
+        assert isinstance(given.origin, RequirementPlace)
         requirements.append(replace(given, origin=given.origin._replace(group=name)))
     return requirements, seen
 

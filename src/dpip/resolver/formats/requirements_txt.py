@@ -27,7 +27,7 @@ from dpip.base.secrets.url_secrets import bare_url, expand_variables, with_varia
 from dpip.resolver.formats import requirement as requirement_line
 from dpip.resolver.locations import check_fragment, file_url, fragment
 from dpip.resolver.names import normalize
-from dpip.resolver.places import Place
+from dpip.resolver.places import RequirementPlace
 from dpip.resolver.search.facts import Requirement
 from dpip.resolver.search.request import ALL, UserRequirement
 
@@ -252,7 +252,7 @@ class RequirementsReader(msgspec.Struct):
             )
         self._open_files.append(file)
         for number, line in logical_lines(text):
-            origin = Place(file.shown, number) if self.names_lines else file.shown
+            origin = RequirementPlace(file.shown, number) if self.names_lines else file.shown
             try:
                 self._read_line(line, origin, constraints=constraints)
             except (UsageError, ValueError) as error:

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from dpip.base.errors import UsageError
 from dpip.base.files import toml
-from dpip.resolver.places import Place
+from dpip.resolver.places import RequirementPlace
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -96,11 +96,11 @@ class TomlDocument:
         for position in range(len(self.get(list, *keys))):
             yield (*keys, position), self.get(kind, *keys, position)
 
-    def place(self, keys: Keys) -> Place:
+    def place(self, keys: Keys) -> RequirementPlace:
         """Return the file and the line of a value; for a missing one, of the table around it."""
         while keys and keys not in self._lines:
             keys = keys[:-1]
-        return Place(self.name, self._lines.get(keys, 1))
+        return RequirementPlace(self.name, self._lines.get(keys, 1))
 
     def origin(self, keys: Keys) -> str:
         """Return the `place` of a value for a message, such as "pyproject.toml, line 12"."""
