@@ -493,4 +493,4 @@ def _key_in_url(url: str) -> str:
 
 def not_stored(name: str) -> UnavailableFact:
     """Return what the solver gets in the place of a page."""
-    return UnavailableFact("offline", f"{name} is not stored")
+    return UnavailableFact("offline", f"{name} is not stored", names_project=True)
