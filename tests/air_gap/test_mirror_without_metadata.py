@@ -108,6 +108,7 @@ def test_uv_locks_again_with_indexes_that_lack_a_package(world: AirGap) -> None:
         machine.run("dpip run -- uv sync --locked")
         # The company's old 404 would send uv to PyPI, where a stranger may own the linked name.
         stopped = machine.run("dpip run -- uv version --no-sync 2", fails=True)
-        assert f"{COMPANY}/simple/{OUTSIDER}/ cannot be fetched" in stopped
+        assert f"{COMPANY}/simple/{OUTSIDER}/" in stopped
+        assert f"cannot connect to {COMPANY}" in stopped
         assert "`dpip config set offline on`" in stopped
         machine.run("dpip config set offline on; dpip run -- uv version --no-sync 2")

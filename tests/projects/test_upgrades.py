@@ -17,7 +17,7 @@ def _folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def advice(text: str, lock: str = "uv.lock") -> str:
     Path("pyproject.toml").write_text(PROJECT + text)
-    return advice_to_upgrade(Path(lock), "lamp", "1.0")
+    return advice_to_upgrade(Path(lock), "lamp", "1.0").text
 
 
 @pytest.mark.parametrize(

@@ -6,7 +6,7 @@ import re
 import shlex
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.projects.lookup import project_tool
 from dpip.tools import is_lock
@@ -24,30 +24,36 @@ _EXTRA_OPTIONS = {"uv": ["--optional"], "pdm": ["--group"]}
 """The options before the name of an extra. poetry's `add` would leave the old bound in force."""
 
 
-def advice_to_upgrade(file: Path, package: str, version: str | None = None) -> str:
-    """Return how to replace the release that a lock or requirements file pins.
+class UpgradeAdvice(NamedTuple):
+    """What to do, in words, and the tool's command that these words name, if any."""
 
-    If the file's tool has a command for that, the advice ends with this command.
-    """
+    text: str
+    command: str | None = None
+
+
+def advice_to_upgrade(file: Path, package: str, version: str | None = None) -> UpgradeAdvice:
+    """Return how to replace the release that a lock or requirements file pins."""
     # Each command that starts a tool imports this module, and hardly any needs advice.
     from dpip.projects.declared import declared_for  # noqa: PLC0415
 
     reader = project_tool(file)
     if not is_lock(file.name):
-        return f"pin another release of {package}, and install it"
+        return UpgradeAdvice(f"pin another release of {package}, and install it")
     if reader.upgrade_command is None or file.name != reader.tool.lock_name:
-        return f"lock another release of {package}, and install it"
-    # Without dpip, the tool may not know of a block, and may choose the same release again.
-    advice = f"run `dpip run -- {reader.upgrade_command} {shlex.quote(package)}`"
+        return UpgradeAdvice(f"lock another release of {package}, and install it")
+    command = f"{reader.upgrade_command} {shlex.quote(package)}"
+    first_step = ""
     declared = [dependency for dependency in declared_for(file) if dependency.name == package]
     # `add` writes such a bound. Unless there is a newer release, no upgrade can meet it.
     if version and any(_allows_nothing_older(dependency, version) for dependency in declared):
         tool = reader.tool
-        if command := _add_command(tool.name, declared, version):
-            advice = f"run `dpip run -- {command}`"
+        if add_command := _add_command(tool.name, declared, version):
+            command = add_command
         else:
-            advice = f"allow another release of {package} in {tool.project_file}, then {advice}"
-    return advice if file.parent.resolve() == Path.cwd() else f"in {file.parent}, {advice}"
+            first_step = f"allow another release of {package} in {tool.project_file}, then "
+    place = "" if file.parent.resolve() == Path.cwd() else f"in {file.parent}, "
+    # Without dpip, the tool may not know of a block, and may choose the same release again.
+    return UpgradeAdvice(f"{place}{first_step}run `dpip run -- {command}`", command)
 
 
 def _allows_nothing_older(dependency: Declared, version: str) -> bool:

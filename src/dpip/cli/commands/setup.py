@@ -198,8 +198,7 @@ def _check_tools(plan: SetupPlan) -> list[str]:
     environ = {**os.environ, **plan.uv_variables}
     warnings = []
     for tool in plain_tools(Path.cwd(), environ, without_credentials(plan.node_url)):
-        # An older uv beside the shell's has its version behind its name.
-        name = tool.tool.split()[0]
+        name = tool.copy_of or tool.tool
         if name in plan.tools and not tool.uses_node:
             warnings.append(f"plain {tool.tool} does not use the node: {tool.reason}")
     return warnings

@@ -28,10 +28,10 @@ def hint_for_project(command: CommandLine, package: str, hint: str) -> str:
         return hint
     lock, version = locked
     advice = advice_to_upgrade(lock, package, version)
-    if advice.endswith(f"-- {shlex.join(command.argv)}`"):
+    if advice.command == shlex.join(command.argv):
         # That advice has just failed.
         return f"change the project's requirements, so that they allow another release of {package}"
-    return advice
+    return advice.text
 
 
 def _lock_with(command: CommandLine, package: str) -> tuple[Path, str | None] | None:

@@ -41,6 +41,8 @@ class ToolVerdict(NamedTuple):
     tool: str
     uses_node: bool
     reason: str = ""
+    copy_of: str | None = None
+    """For a further copy of a tool, the tool's name. `tool` then also has a version and a path."""
 
     def unless(self, obstacle: str) -> ToolVerdict:
         """Return this verdict, but turn a yes into a no if `obstacle` gives a reason for that."""
@@ -84,7 +86,7 @@ def bypassing_uv(program: UvProgram) -> ToolVerdict:
         f"it is older than {FIRST_UV_TEXT}, so it works as before and bypasses the node and its"
         " rules: update it, or use `dpip run`"
     )
-    return ToolVerdict(program.name, uses_node=False, reason=reason)
+    return ToolVerdict(program.name, uses_node=False, reason=reason, copy_of="uv")
 
 
 def preview_problem(programs: Sequence[UvProgram], settings: UvSettings) -> str | None:

@@ -111,7 +111,7 @@ def _with_file(finding: LockFinding, path: Path, lock: WatchedLock) -> PinFindin
     """Add the file to a finding, and for a bad release the way to replace it there."""
     hint = finding["hint"]
     if finding["kind"] in GONE_BAD and not hint:
-        hint = advice_to_upgrade(path, finding["name"], finding["version"])
+        hint = advice_to_upgrade(path, finding["name"], finding["version"]).text
     is_indirect = finding["name"] in lock.indirect
     return {**finding, "hint": hint, "file": str(path), "installed": False, "indirect": is_indirect}
 

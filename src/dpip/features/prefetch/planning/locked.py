@@ -214,7 +214,7 @@ def _why_no_file(
         return reason + of_index
     if view.is_offline:
         return "it is not stored"  # The stored page may be older than the release.
-    remedy = advice_to_upgrade(task.project.path, package.name)
+    remedy = advice_to_upgrade(task.project.path, package.name).text
     return f"the release is deleted, or was never on this index{of_index}; {remedy}"
 
 
