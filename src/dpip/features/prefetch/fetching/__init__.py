@@ -3,6 +3,6 @@
 `fetch.py` plans and downloads in turns, through the node (`node_view.py`, `node_client.py`). For
 `--check`, `check.py` plans from what is stored. Either way, each plan's files get the same check.
 
-`protection.py` protects the files from the size limit, and `cooldown.py` lets locked files pass a
-cooldown. `seeds.py` adds what new environments need.
+`protection.py` protects the files from the size limit, and `cooldown.py` lets locked files pass the
+rule against new releases. `seeds.py` adds pip, setuptools and wheel, which new environments need.
 """

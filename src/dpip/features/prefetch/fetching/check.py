@@ -1,4 +1,8 @@
-"""Checks the files of plans: each has to be stored, and no rule may block it."""
+"""Checks the files of plans: each has to be stored, and no rule may block it.
+
+A plan has the files that a task needs, which is one project on one Python and platform. Each file
+that fails the check adds a concern to its plan: a reason why the install may fail offline.
+"""
 
 from __future__ import annotations
 
@@ -53,13 +57,15 @@ def check_files(
     reasons = (stored.for_file(file).why_not_served(file) for file in wanted)
     concerns = [missing(reason) for reason in reasons if reason]
     for package in plan.packages:
-        if not any(file.index for file in package.files):
+        is_from_index = any(file.index for file in package.files)
+        if not is_from_index:
             concerns += _blocks_by_name(package, stored)
     return plan.with_concerns(concerns)
 
 
 def _blocks_by_name(package: PlannedPackage, stored: StoredPackages) -> Iterator[Concern]:
     """Apply blocks to a package from git or from a URL, whose file has a name like `main.zip`."""
+    # A quarantine is left out, because the name alone does not tell which files it covers.
     rules = replace(stored.guards.main.rules(package.name), quarantine=None)
     notice = rules.block(package.version)
     has_blocks = any(entry.action is Action.BLOCK for entry in rules.rule_entries)

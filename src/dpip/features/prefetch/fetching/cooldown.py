@@ -1,4 +1,7 @@
-"""Lets a prefetch download the locked files that are in cooldown, because an install takes them."""
+"""Lets a prefetch download locked files despite a cooldown, as an install from the lock file may.
+
+A cooldown is the rule by which the node, dpip's local server, withholds files that are too new.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ if TYPE_CHECKING:
 def exempting_locked_files(
     node: HomeNode, tasks: Sequence[InstallTask]
 ) -> AbstractContextManager[None]:
-    """Exempt the files whose hashes the tasks have locked from the cooldown, during a block."""
+    """Return a context in which the cooldown spares the files that the tasks lock by hash."""
     return allowing_locked_files(node.link, node.settings, partial(_locked_hashes, tasks))
 
 

@@ -1,4 +1,9 @@
-"""Lets the node download the files of plans. What fails is reported, and does not stop the rest."""
+"""Lets the node, dpip's local server, download the files of plans.
+
+A task is one project on one Python and platform, and its plan has the files that it needs. A file
+that fails does not stop the rest. It becomes a concern of its plan: a reason why the install may
+fail offline. A snapshot is a bundle of such files for another machine, which has no network.
+"""
 
 from __future__ import annotations
 
@@ -102,7 +107,7 @@ def fetch(
     quiet: bool,
     for_this_home: bool = False,
 ) -> FetchedPlans:
-    """Plan tasks, and store their files. They are added to `claim`, which the caller holds.
+    """Plan tasks, and store their files. No cleanup removes these while the caller holds `claim`.
 
     `for_this_home`: the projects are to work offline here, and not from a snapshot. The size limit
     then leaves their files alone, and what their tools need to lock again is stored too.
@@ -146,8 +151,9 @@ def _groups(
 ) -> Iterator[tuple[ConnectionSettings, dict[int, InstallTask]]]:
     """Yield the tasks that can share their requests, each under its position.
 
-    An index that one project must not ask without its login may well be open to another. Guessed
-    Pythons come last and apart, so that a disk which their files fill fails no other task.
+    Tasks that lack different logins are kept apart: an index that one project must not ask without
+    its login may be open to another. Tasks whose Python is only a guess come last, so that if their
+    files fill the disk, no other task fails.
     """
     groups: dict[_GroupKey, dict[int, InstallTask]] = {}
     for connection, connecting_alike in by_connection(tasks).items():
@@ -155,7 +161,7 @@ def _groups(
             lacking_login = task.needs.known_logins.keys() - task.needs.credentials.keys()
             key = _GroupKey(task.machines.is_guess, connection, frozenset(lacking_login))
             groups.setdefault(key, {})[position] = task
-        if not connecting_alike:
+        if not connecting_alike:  # There are no tasks at all.
             yield connection, {}
     for key in sorted(groups, key=lambda key: key.is_guess):
         yield key.connection, groups[key]
@@ -174,7 +180,8 @@ def _fetch_group(
     began = time.time()
     with (
         _connected(tasks, settings, connection, claim, quiet=quiet) as downloads,
-        # Not for a snapshot: on the closed machine, any project could then take these files.
+        # Locked files may pass a cooldown, but not into a snapshot: on the machine that uses it,
+        # any project could then take them.
         exempting_locked_files(downloads.node, tasks if for_this_home else ()),
     ):
         while True:
@@ -211,7 +218,7 @@ def plan_without_wheels(task: InstallTask, settings: Settings, *, quiet: bool) -
         _connected([task], settings, connection, claim, quiet=quiet) as downloads,
         exempting_locked_files(downloads.node, [task]),
     ):
-        # No page says whether an archive at a URL can be had.
+        # A wheel at a URL is downloaded too, because no index page says whether it can be had.
         is_at_url = downloads.stored.urls.is_responsible_for
         while True:
             [plan] = downloads.plan([task])
@@ -238,23 +245,27 @@ class _Downloads:
         self._new_planner = new_planner
         self._planner = new_planner()
         self._tried: dict[str, CandidateFile] = {}
+        """The files whose download has been tried, by URL."""
         self._errors: dict[str, str] = {}
+        """Why a download has failed, by URL."""
 
     def plan(self, tasks: Sequence[InstallTask]) -> list[Plan]:
-        """Return the plans as far as the stored source archives tell."""
+        """Plan tasks. The build of a source archive is included only once that is stored."""
         plans = [self._planner.plan(task) for task in tasks]
         if self._client.login_guard.take_late_proofs():
-            # A later project has shown that the index of an earlier one needs no login.
+            # A later project has shown that an index at which an earlier one stopped needs no
+            # login. Start over with a new planner, because the old one remembers that failure.
             self._planner = self._new_planner()
             return self.plan(tasks)
         self._view.wait_for_pages()
         return plans
 
     def download_missing(self, files: Iterable[CandidateFile]) -> bool:
-        """Download the missing ones of some files; return whether there were any."""
+        """Download the files that are neither stored nor tried; return whether there were any."""
         files = list(files)
+        # Claim first, so that no cleanup removes a file after it was found to be stored.
         self._claim.add(file.filename for file in files)
-        # Two plans may describe the file at one URL differently, as with and without its hash.
+        # By URL, because two plans may describe one file differently, as with and without its hash.
         wanted = {
             file.url: file for file in self.stored.missing(files) if file.url not in self._tried
         }

@@ -1,4 +1,4 @@
-"""The requests of `dpip prefetch` to the home's node: for pages, metadata and files.
+"""The requests of `dpip prefetch` to the node, dpip's local server: for pages and files.
 
 The node downloads the files, so that its peers, routes and rules apply as always. It is asked as
 the tools will ask it (`client/proxy/own_commands.py`), so it stores each page where they will look
@@ -52,6 +52,7 @@ if TYPE_CHECKING:
 MAX_ERROR = 2**16
 """Maximum size of an error response in bytes."""
 FIRST_INDEX = IndexRule()
+"""The default rule: a project comes from the first index that has it."""
 MAX_TRANSFERS = 8
 """Number of downloads at a time."""
 ATTEMPTS = 3
@@ -61,8 +62,8 @@ ATTEMPTS = 3
 class _PageCache(ResolveCache):
     """The resolver's cache, so that an unchanged page is not sent and parsed again.
 
-    Metadata is cached for this command only. The node may lack it, and stores it only when it is
-    requested.
+    Metadata is kept only in memory. If it came from the cache on disk, it would not be requested,
+    and the node, which stores only what is requested, might never get it.
     """
 
     def __init__(self, path: Path) -> None:
@@ -81,7 +82,7 @@ class _PageCache(ResolveCache):
 class PrefetchClient:
     """Sends the requests of a prefetch through the home's node.
 
-    Indexes are named as in `stored/index.py`, and `credentials` maps these names to logins.
+    An index is named by its URL or `NODE_INDEX`, and `credentials` maps these names to logins.
     Progress is shown unless `quiet` is set.
     """
 
@@ -128,7 +129,8 @@ class PrefetchClient:
         """Return a resolver that reads indexes through the node, and builds nothing.
 
         The resolver gets the credentials of `indexes` and `sources` only, because it sends them to
-        the whole host. `links` are pages of --find-links.
+        the whole host. `sources` are the indexes of single packages, and `links` are pages of
+        --find-links.
         """
         key = indexes, sources, links, rule
         if key not in self._resolvers:
@@ -148,12 +150,13 @@ class PrefetchClient:
                 relay_kind=RelayKind.FILTER,
                 stored_metadata=lambda wheel: self._stored.for_file(wheel).stored_metadata(wheel),
                 may_build=False,
-                # Any wheel can require a folder. The project's own are read before it resolves.
+                # Allow no local folder, since any wheel could require one. The project's own
+                # folders have been read before the resolver runs.
                 project_folders=(),
                 read_tree=TreeReader(),
                 uses_listed_dependencies=True,
                 rule=rule.with_urls({index: self.url_of(index) for index in indexes}),
-                # This command has no such option, but obeys uv's settings.
+                # For hints: prefetch has no option --index-strategy, but obeys uv's variable.
                 best_match_setting="UV_INDEX_STRATEGY=unsafe-best-match",
             )
             cache = _PageCache(Home(self.node.settings.home).resolver_cache / FILE_NAME)
@@ -178,6 +181,7 @@ class PrefetchClient:
         if self.login_guard.missing_login(url, transport.credentials):
             return  # The resolver stops for that, and says why.
         with suppress(DpipError):
+            # The answer is not needed here. The request makes the node store the page.
             get(transport, url, {"Accept": "text/html"}, MAX_PAGE_SIZE)
         self.relay.wait_for_pages()
 
@@ -197,13 +201,13 @@ class PrefetchClient:
     def why_withheld(self, projects: Sequence[str]) -> str | None:
         """Return why the node withholds files of any of the projects; None if it does not."""
         with suppress(DpipError):
-            # The node answers from the stored pages.
+            # The reason is looked up in the stored pages, so wait until the node has stored them.
             self.relay.wait_for_pages()
             return withheld_reason(self.node.settings.home, projects) or None
         return None
 
     def store_metadata(self, wheels: Collection[CandidateFile]) -> None:
-        """Let the node store the metadata of wheels, as far as it can. It keeps what is read."""
+        """Let the node store the metadata of wheels, by requesting it. Failures are ignored."""
         self.relay.add_file_hosts(wheels)
         readers = {
             file: self.resolver((file.index or NODE_INDEX,)).readers.metadata for file in wheels
@@ -252,6 +256,7 @@ def _fetch_page(
 ) -> ProjectPage | UnavailableFact:
     """Return the page of a project. If an index needs a login, only `pinned` hashes count."""
     try:
+        # `facts.project` sends no request, and returns None until the page has been fetched.
         while (page := resolver.facts.project(name)) is None:
             resolver.facts.fetch(FactRequest(projects=(name,)))
     except LoginNeeded:

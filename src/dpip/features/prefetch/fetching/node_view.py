@@ -1,4 +1,7 @@
-"""The real indexes as the planner sees them: through the node, which stores what passes."""
+"""The real indexes as the planner sees them: through the node, which stores what passes.
+
+The node is dpip's local server. The base class, `IndexView`, documents each method in full.
+"""
 
 from __future__ import annotations
 
@@ -54,6 +57,7 @@ class NodeView(IndexView):
         self, request: ResolveRequest, order: IndexOrder, on_reading: OnReading
     ) -> Solution | Impossible:
         """Resolve a request with the pages that the node sends. Raises DpipError."""
+        # A source ties a package to one index. Point it to the URL at which that index is asked.
         source_indexes = tuple(self.stored.index_at(source.index) for source in request.sources)
         sources = []
         for source, index in zip(request.sources, source_indexes, strict=True):
@@ -73,7 +77,8 @@ class NodeView(IndexView):
         try:
             return resolver.solve(request, with_hints=False)
         except LoginNeeded:
-            # A file with a pinned hash is the right one, whichever index it comes from.
+            # Try again with only the files whose hashes are pinned. These cannot be a stranger's,
+            # whichever index they come from.
             pinned = [
                 (line.requirement.name, digest.removeprefix("sha256:"))
                 for line in lines
@@ -82,7 +87,7 @@ class NodeView(IndexView):
             if not pinned:
                 raise
             with resolver.with_pinned(pinned) as for_pins:
-                resolver = for_pins
+                resolver = for_pins  # `finally` reports what this resolver has read.
                 return resolver.solve(request, with_hints=False)
         finally:
             facts = map(resolver.facts.direct, required_urls)

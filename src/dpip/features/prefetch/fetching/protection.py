@@ -1,4 +1,8 @@
-"""Protects the files of plans from the size limit of the store (`store/state/prefetched.py`)."""
+"""Protects the files of plans from the size limit of the store (`store/state/prefetched.py`).
+
+A task is one project on one Python and platform, and its plan has the files that it needs. Their
+names are written to a row of the state database, and a cleanup spares what any row names.
+"""
 
 from __future__ import annotations
 
@@ -32,11 +36,13 @@ def protect_files(
     plan_by_row: dict[tuple[str, Path], Plan] = {}
     local_names_by_row: dict[tuple[str, Path], list[str]] = {}
     for task, plan in zip(tasks, plans, strict=True):
-        # The files are protected while this path exists.
+        # The files are protected while this path exists. A value of `--with` has no file, so the
+        # working directory stands in.
         path = Path.cwd() if task.project.requirement else task.project.path
         row = _row_key(task), path
         plan_by_row[row] = plan_by_row.get(row, Plan()) + plan
-        # An index may answer "not found" for a local archive. Offline, uv needs that answer too.
+        # Local archives are not stored. Their names protect what an index has said about their
+        # projects, even "not found", because uv needs that answer offline.
         local_names = [archive.name for archive in task.needs.local_archives]
         local_names_by_row.setdefault(row, []).extend(local_names)
 
@@ -56,12 +62,12 @@ def protect_files(
 
 def _row_key(task: InstallTask) -> str:
     """Return the key of a task's row. It must stay the same, or earlier rows are never replaced."""
-    # The marker variables of the kernel change with each update.
+    # Only these two marker variables count: others change with each update of the kernel.
     platform = [task.target.variables[name] for name in ("sys_platform", "platform_machine")]
     if not task.machines.is_this_platform:
         # A later prefetch for this machine alone must not free the wheels of the others.
         platform.append(system_of(task.target).system)
-    # The first keys hashed the `repr` of a tuple. It is spelled out, so no class can change it.
+    # Stored keys hash the `repr` of a tuple. It is spelled out, so that no Python can change it.
     path_type = "WindowsPath" if os.name == "nt" else "PosixPath"
     path = task.project.path.resolve().as_posix()
     text = f"({path_type}({path!r}), {task.python!r}, {platform!r})"

@@ -52,7 +52,7 @@ def fetch_seeds(
 ) -> Seeds:
     """Fetch the newest seed packages for some machines. `excluded` are normalized names."""
     remote = RemoteIncludes(offline=settings.offline)
-    # A target cannot be hashed.
+    # Each target once. It cannot be hashed, so its `repr` is the key.
     by_target = {repr(group.target): group for group in machines}
     tasks = []
     for group in by_target.values():
@@ -79,7 +79,7 @@ def _seed_task(name: str, machines: Machines, remote: RemoteIncludes) -> Install
         return None  # pip's settings are invalid, which need not matter to a project of uv.
     if needs is None or needs.requirements is None:
         return None
-    # A build would need the very packages that these are meant to supply.
+    # Only wheels count: a build would need the very packages that these are meant to supply.
     request = structs.replace(needs.requirements.everything, formats=_ONLY_WHEELS)
     return InstallTask(
         project, machines, replace(needs, requirements=Requirements(InstallRequest(request)))

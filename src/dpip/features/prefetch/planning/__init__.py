@@ -1,12 +1,14 @@
 """Step 2: from an `InstallTask` to a `Plan`, the files that pip, uv, poetry or pdm would install.
 
-`planner.py` is the way in, and `plan.py` has the result. A plan is the sum of smaller ones: for
-locked packages (`locked.py`), requirements (`unlocked.py`), git dependencies (`repositories.py`),
-builds, and what real runs have fetched (`from_recordings.py`).
+A task is one project on one Python and platform. `planner.py` is the way in, and `plan.py` has the
+result. A plan is the sum of smaller ones: for locked packages (`locked.py`), requirements
+(`unlocked.py`), git dependencies (`repositories.py`), builds, and what real runs have fetched
+(`from_recordings.py`).
 
 All of them look at indexes through one `IndexView`. It shows only what the home has stored, or else
 asks the node (`fetching/node_view.py`). So `dpip prefetch` and its `--check` choose by the same
-code. Where a function returns a result or a `Concern`, the concern says why there is no result.
+code. A `Concern` is a reason why an install may fail offline. Where a function returns a result or
+a concern, the concern says why there is no result.
 
 ## The loops
 

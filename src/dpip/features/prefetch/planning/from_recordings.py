@@ -1,12 +1,18 @@
 """Adds to a plan what real runs have fetched, and drops the concerns that they have settled.
 
-A recorded file is treated like a locked one: it counts only if the node still has it on the page
-of its project. So a later block, route or quarantine applies to it.
+    task        a project on one Python and platform; its plan has the files that it needs
+    concern     a reason why the install may fail offline; a doubt is one that is not certain
+    recording   the files that one real run has fetched (`recordings.py`)
+    trial       a run of `dpip prefetch --build`: a real install, with the network and without
+    additions   the runs of `dpip prefetch -- COMMAND` in a folder, planned like one project
 
-A recording does not freeze a project. Its requirements are resolved anew each time, so a newer
-release is taken, and a newer source archive is unbuilt again. Only where dpip cannot work out the
-install by itself does the environment of a trial take the place of its own solution. A newer
-release then calls for a new trial.
+A file that was recorded from an index counts only if the node still lists it on the page of its
+project. So a later block, route or quarantine applies to it, as to a locked file.
+
+A recording does not freeze a project: dpip resolves its requirements anew each time, and may take
+a newer release, whose build is then in doubt again. Only if dpip cannot work out the install by
+itself does it take the packages that a trial has installed. A newer release of one of these then
+adds a doubt, which asks for a new trial.
 """
 
 from __future__ import annotations
@@ -14,7 +20,7 @@ from __future__ import annotations
 import enum
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 from dpip.features.prefetch.concerns import Concern, ConcernKind, missing, uncertain
 from dpip.features.prefetch.planning.locked import chosen_files
@@ -49,7 +55,7 @@ if TYPE_CHECKING:
 _LEFT_TO_THE_TOOL = frozenset(
     {ConcernKind.UNSOLVED, ConcernKind.HIDDEN_DEPENDENCIES, ConcernKind.UNCERTAIN}
 )
-"""The kinds of concerns with which only a trial knows what gets installed."""
+"""If a plan has a concern of such a kind, only a trial can show what gets installed."""
 
 
 def with_recordings(plan: Plan, view: IndexView, task: InstallTask) -> Plan:
@@ -68,14 +74,15 @@ def with_recordings(plan: Plan, view: IndexView, task: InstallTask) -> Plan:
             plan = _after_trial(plan, recording.trial, recorded, view, task)
             tried_releases.update(recording.trial.planned)
     plan = _without_build_doubts(plan, built_hashes) + recorded
-    if not plan.releases <= tried_releases:
+    untried_releases = plan.releases - tried_releases
+    if untried_releases:
         # Without a lock file, the install may take a release that has come out since the trial.
         return replace(plan, proved_by=None)
     return plan
 
 
 def _without_build_doubts(plan: Plan, sources: Iterable[str]) -> Plan:
-    """Drop the concerns about builds that have run. `sources` are as in `Concern.source`."""
+    """Drop the concerns about builds that have run, each named by its hash, commit or path."""
     built = set(sources)
     remaining = tuple(concern for concern in plan.concerns if concern.source not in built)
     return replace(plan, concerns=remaining)
@@ -90,7 +97,7 @@ def _plan_recorded_files(view: IndexView, task: InstallTask, own_plan: Plan) -> 
     for file in files:
         if file.index:
             view.request_early(file.name, _order_for(view, file))
-    # The project may pin a release although it is yanked.
+    # A yanked file is no concern if dpip has chosen it too, as when the project pins its release.
     chosen_anyway = {file.filename for file in own_plan.files}
     plans = []
     for file in files:
@@ -103,14 +110,16 @@ def _plan_recorded_files(view: IndexView, task: InstallTask, own_plan: Plan) -> 
 
 def _plan_unlisted(view: IndexView, file: RecordedFile, task: InstallTask) -> Plan:
     """Plan an archive by URL, or a file of a repository. No index can send these again."""
-    if view.stored.routes.source_of(file.name) not in {file.route, DEFAULT_SOURCE}:
+    route_now = view.stored.routes.source_of(file.name)
+    if route_now not in {file.route, DEFAULT_SOURCE}:
         reason = f"{file.filename} was recorded, but {file.name} is private or routed now"
         return _plan_without_file(reason, task)
     stored = file.by_hash()
     if view.stored.missing([stored]):
         return _plan_without_file(f"{file.filename} is no longer stored", task)
     if file.repository:
-        return Plan((PlannedPackage(file.name, file.version, frozenset()),), (stored,))
+        package = PlannedPackage(file.name, file.version, files=frozenset())
+        return Plan(packages=(package,), other_files=(stored,))
     return Plan((PlannedPackage(file.name, file.version, frozenset([stored])),))
 
 
@@ -124,7 +133,8 @@ def _plan_listed(
         reason = f"{file.filename} was recorded, but {_why_gone(view, file, page)}"
         return _plan_without_file(reason, task)
 
-    # A trial with 3.9.18 also counts for 3.9.1, but some of its files may not.
+    # A trial matches by the minor version of Python. So one with 3.9.18 counts for a task with
+    # 3.9.1, although some of its files may require a later 3.9.
     has_matching_recording = any(map(task.has_platform_and_python_of, task.recordings))
     is_tried = has_matching_recording and not task.project.is_additions
     if is_tried and not task.target.admits_python(listed.requires_python):
@@ -132,8 +142,10 @@ def _plan_listed(
         remedy = f"drop the recording with `{task.project.forget_command()}`"
         return Plan(concerns=(missing(reason, remedy),))
     files = {listed}
-    if file.kind == "wheel" and not file.filename.endswith("-any.whl"):
-        # A command may install for any Python, but a trial was for one.
+    is_platform_wheel = file.kind == "wheel" and not file.filename.endswith("-any.whl")
+    if is_platform_wheel:
+        # Add the wheels of this release that the task's machines choose. If the recorded one does
+        # not suit them, it stays only for additions: a command may install for any Python.
         if not task.project.is_additions and task.target.rank(file.filename) is None:
             files.clear()
         for_this_task = chosen_files(LockedPackage(file.name, file.version), page, task)
@@ -141,6 +153,7 @@ def _plan_listed(
     plan = Plan((PlannedPackage(file.name, file.version, frozenset(files)),))
     if listed.yanked is None or file.was_yanked or is_chosen:
         return plan
+    # A snapshot cannot mark a file as yanked for the "closed machine", which installs from it.
     reason = (
         f"{file.filename} was yanked or deleted after it was recorded, but the closed machine would"
         " take it like any other file"
@@ -151,7 +164,8 @@ def _plan_listed(
 def _order_for(view: IndexView, file: RecordedFile) -> IndexOrder:
     """Return the index on which to look a recorded file up."""
     if view.stored.routes.source_of(file.name) != DEFAULT_SOURCE:
-        return IndexOrder((NODE_INDEX,))  # The name has one source, wherever it once came from.
+        # The name is private or routed now, so the node answers, whichever index was recorded.
+        return IndexOrder((NODE_INDEX,))
     return IndexOrder((view.stored.index_at(file.index),))
 
 
@@ -161,7 +175,8 @@ def _page_for(view: IndexView, file: RecordedFile) -> ProjectPage | UnavailableF
     page = view.page(file.name, file.version, order, [file.sha256])
     is_unreadable = isinstance(page, UnavailableFact) and page.cause != "not-found"
     if is_unreadable and order.urls != (NODE_INDEX,):
-        # The password for an extra index may have been in the command, which is not kept.
+        # An extra index may want a password that only the recorded command had, and commands are
+        # not stored. The page as it was last stored has to do.
         return view.stored_page(file.name, file.version, order)
     return page
 
@@ -190,7 +205,7 @@ def _why_gone(view: IndexView, file: RecordedFile, page: ProjectPage | Unavailab
 
 
 def _plan_without_file(reason: str, task: InstallTask) -> Plan:
-    """Return the plan for a recorded file that cannot be had. A new recording would end that."""
+    """Return a plan with only a concern: a recorded file is gone, so the run must be repeated."""
     is_from_build = not task.project.is_additions
     concern = Concern(ConcernKind.MISSING, reason, _remedy(task), needs_build=is_from_build)
     return Plan(concerns=(concern,))
@@ -215,11 +230,11 @@ class _Proof(enum.Enum):
 
     FAILED = enum.auto()
     SOME_BUILDS = enum.auto()
-    """The trial has left out extras or groups, so it settles only the builds that it has run."""
+    """The trial has left out extras or groups. It ends only the doubts about its own builds."""
     ALL_BUILDS = enum.auto()
-    """The trial had another commit or other indexes: it settles builds, but proves no install."""
+    """The trial had another commit or other indexes: it ends the doubts about builds, no more."""
     CONFIRMS = enum.auto()
-    """The trial settles all builds, and proves that dpip's own solution installs offline."""
+    """The trial ends the doubts about builds, and proves that dpip's solution installs offline."""
     REPLACES = enum.auto()
     """dpip's own solution cannot be relied on, so the environment of the trial takes its place."""
 
@@ -230,7 +245,9 @@ def _proof_of(trial: Trial, plan: Plan, task: InstallTask) -> _Proof:
     if not trial.has_everything and not _is_readable_only_by_trial(task):
         return _Proof.SOME_BUILDS
     has_branch_moved = any(recorded.commit not in trial.commits for recorded in plan.commits)
-    if has_branch_moved or task.needs.installer is Installer.UV_PIP_TOO:
+    # Such a task is for `uv pip`, which asks more indexes than pip does for the same file.
+    has_other_indexes = task.needs.installer is Installer.UV_PIP_TOO
+    if has_branch_moved or has_other_indexes:
         return _Proof.ALL_BUILDS
     return _Proof.REPLACES if _overrules_plan(trial, plan) else _Proof.CONFIRMS
 
@@ -260,11 +277,13 @@ def _replaced_by_trial(
     tried = _as_installed(trial, plan, recorded, task)
     settled = {*_LEFT_TO_THE_TOOL, ConcernKind.UNBUILT}
     concerns = [concern for concern in plan.concerns if concern.kind not in settled]
-    # Of dpip's own choices, only the repositories remain. The recording has the rest.
+    # Keep only the packages without files of their own, such as those from git. The caller adds the
+    # recorded files in the place of the others.
     packages = tuple(package for package in plan.packages if not package.files)
     has_prerelease = any(is_prerelease(package.version) for package in trial.installed)
     if trial.has_run_pip and has_prerelease:
-        # The trial has run with a new pip. Only dpip's own choices include those of an old one.
+        # Versions of pip differ about pre-releases, and the trial has run only a new one. So keep
+        # all of dpip's choices, which include those of an old pip.
         packages = plan.packages
     if not trial.has_everything:
         reason = "its extras and groups cannot be installed together, so they are not included"
@@ -290,10 +309,12 @@ def _doubts_about_new_releases(
     if not task.machines.is_this_platform:
         remedy += ", on such a machine"
     for file in task.recorded_files():
-        if not file.index or file.name in locked or _release(file) not in installed:
+        may_be_upgraded = file.index and file.name not in locked and _release(file) in installed
+        if not may_be_upgraded:
             continue
         for version in _newer_versions(file, limits, view, task):
             release = f"{file.name} {version}"
+            # `newer_releases` are those that the tool has already passed over in the trial.
             if release not in trial.newer_releases:
                 reason = f"the tool may now take {release}, but its trial has taken {file.version}"
                 yield Concern(ConcernKind.OUTDATED_TRIAL, reason, remedy, newer_release=release)
@@ -318,7 +339,7 @@ def _newer_versions(
     if isinstance(page, UnavailableFact) or taken is None:
         return
     wanted = combined(file.name, [*limits, Requirement(file.name, f">{taken.public}")])
-    # pip's setting `pre` holds for builds and for the install alike.
+    # `build_releases` has pip's setting `pre`, which holds for the install too.
     has_setting = task.needs.limits.build_releases.allows_prereleases(file.name)
     allows_prereleases = has_setting or NEWEST_PIP.allows_prereleases(wanted)
     for version in matching_versions(wanted, page, task.target):
@@ -327,7 +348,8 @@ def _newer_versions(
 
 
 def _is_readable_only_by_trial(task: InstallTask) -> bool:
-    """Return whether a project has hidden dependencies, and no tool that could lock them."""
+    """Return whether only a run shows a project's dependencies, and no tool could lock them."""
+    # NO_LOCK means that the project has a tool that would make a lock file.
     if task.needs.has_concern(ConcernKind.NO_LOCK):
         return False
     return task.needs.has_concern(ConcernKind.HIDDEN_DEPENDENCIES)
@@ -335,12 +357,14 @@ def _is_readable_only_by_trial(task: InstallTask) -> bool:
 
 def _after_failed_trial(plan: Plan, trial: Trial, task: InstallTask) -> Plan:
     """Return a plan with a doubt that says why its trial has failed."""
-    if task.excluded and not trial.command:
-        # A trial includes the excluded packages, so it says nothing about the rest.
+    has_worked_online = bool(trial.command)
+    if task.excluded and not has_worked_online:
+        # A trial also installs the packages that the user excludes, and may have failed on those.
         return plan
     remedy = f"{_remedy(task)} once that is fixed, or `{task.project.forget_command()}`"
     requirements = task.needs.requirements
-    if trial.command and requirements and requirements.universal is not None:
+    locks_for_all_platforms = requirements is not None and requirements.universal is not None
+    if has_worked_online and locks_for_all_platforms:
         # The trial has failed only offline, where the tool had to lock for all other platforms too.
         remedy = f"{advice_to_lock(task.project.path)}, so that it need not resolve offline"
     return plan.with_concerns([uncertain(f"--build has failed: {trial.failure}", remedy)])
@@ -359,7 +383,8 @@ def _overrules_plan(trial: Trial, plan: Plan) -> bool:
     kinds = {concern.kind for concern in plan.concerns}
     if kinds & {*_LEFT_TO_THE_TOOL, ConcernKind.OUTDATED_LOCK}:
         return True
-    # The tool may have rejected a source archive for what its build has shown.
+    # If the trial has not installed a planned source archive whose build was in doubt, the tool may
+    # have rejected it after the build. Packages from git, which have no `files`, do not count.
     in_doubt = {concern.package for concern in plan.concerns if concern.source in trial.sources}
     installed = set(map(_release, trial.installed))
     for package_set in plan.sets:
@@ -370,21 +395,31 @@ def _overrules_plan(trial: Trial, plan: Plan) -> bool:
 
 
 def _release(package: PlannedPackage | TriedPackage | RecordedFile) -> tuple[str, object]:
+    """Return a key by which releases compare equal even if one says 1.0 and the other 1.0.0."""
     return package.name, parse_version(package.version)
 
 
+class _Environment(NamedTuple):
+    """What a trial has installed into one environment."""
+
+    packages: tuple[PlannedPackage, ...]
+    local_names: tuple[str, ...]
+    """The packages that have come from this machine."""
+    concerns: tuple[Concern, ...]
+
+
 def _as_installed(trial: Trial, plan: Plan, recorded: Plan, task: InstallTask) -> Plan:
-    """Return the environment of a trial, made of the `recorded` files."""
+    """Return a plan with the sets and local packages of a trial, made of the `recorded` files."""
     everything = _environment(trial.installed, plan, recorded, task)
-    sets, concerns = list(everything.sets), everything.concerns
+    sets, concerns = [PackageSet(everything.packages)], everything.concerns
     if trial.without_extras:
         production = _environment(trial.without_extras, plan, recorded, task)
-        sets.append(production.sets[0]._replace(is_production=True))
+        sets.append(PackageSet(production.packages, is_production=True))
         concerns += production.concerns
     elif (names := _production_names(trial, task)) is not None:
-        packages = tuple(package for package in sets[0].packages if package.name in names)
+        packages = tuple(package for package in everything.packages if package.name in names)
         sets.append(PackageSet(packages, is_production=True))
-    paths, local_names = plan.local_packages, everything.local_packages
+    paths, local_names = plan.local_packages, everything.local_names
     if len(local_names) > len(paths):
         # Only the trial has found some local packages, and it has recorded names, but no paths.
         known = {trial.package, *(normalize(Path(path).resolve().name) for path in paths)}
@@ -394,8 +429,8 @@ def _as_installed(trial: Trial, plan: Plan, recorded: Plan, task: InstallTask) -
 
 def _environment(
     installed: Iterable[TriedPackage], plan: Plan, recorded: Plan, task: InstallTask
-) -> Plan:
-    """Return a plan with one set for what a run has installed, and its local packages by name."""
+) -> _Environment:
+    """Match the packages that a trial has installed with the `recorded` files."""
     fetched = {file.name for recording in task.recordings for file in recording.files}
     subdirectories = {package.name: package.subdirectory for package in plan.packages}
     with_files = [package for package in recorded.packages if package.files]
@@ -410,9 +445,9 @@ def _environment(
         elif tried.is_local or tried.name not in fetched:
             local.append(tried.name)
         elif not recorded.concerns:
+            # It was fetched, and no file is reported as gone. So its wheel does not suit the task.
             concerns.append(missing(f"{tried.name} {tried.version} has no wheel for this platform"))
-    sets = (PackageSet(tuple(packages)),)
-    return Plan(sets=sets, local_packages=tuple(local), concerns=tuple(concerns))
+    return _Environment(tuple(packages), tuple(local), tuple(concerns))
 
 
 def _production_names(trial: Trial, task: InstallTask) -> set[str] | None:
@@ -431,7 +466,7 @@ def _production_names(trial: Trial, task: InstallTask) -> set[str] | None:
     if not is_project(task.project.path):
         return None
 
-    # If the project has extras or groups, only the trial has seen them.
+    # dpip has read no extras or groups in the project's files, but the trial may have found some.
     if trial.package:
         given = [Requirement(trial.package)]
     elif requirements:

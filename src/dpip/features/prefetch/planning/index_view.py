@@ -1,4 +1,9 @@
-"""How the planner sees indexes, and which of them a tool asks."""
+"""How the planner sees indexes, and which of them a tool asks.
+
+The node is dpip's local server. It has an index of its own (`NODE_INDEX`), which it fills from its
+upstream, such as PyPI. It keeps the pages of a project's other indexes apart: those are "relayed".
+A link page is a web page of --find-links.
+"""
 
 from __future__ import annotations
 
@@ -57,6 +62,7 @@ class IndexView:
         if order.has_only_links:
             return True
         if not self.is_offline:
+            # The page is requested only so that the node stores the answers that are read below.
             self.page(name, "", order)
             self.wait_for_pages()
         asked = OfferedPackages(self.stored, order).asked_for(name)
@@ -86,7 +92,7 @@ class IndexView:
         return file
 
     def why_withheld(self, *_projects: str) -> str | None:
-        """Return why the node withholds files of any of the projects. Stored pages lack none."""
+        """Return why the node withholds files of any of the projects; None without a node."""
         return None
 
     def request_early(self, name: str, order: IndexOrder) -> None:
@@ -108,16 +114,18 @@ def order_for_locked(stored: StoredPackages, needs: Needs, locked_to: str) -> In
         return order_for_solving(stored, needs)
     if index_root(locked_to):
         return IndexOrder((stored.index_at(locked_to),))
-    return _default_last(stored, needs, ())
+    return _default_last(stored, needs, extra=())
 
 
 def order_for_solving(stored: StoredPackages, needs: Needs) -> IndexOrder:
     """Return where a tool looks for requirements, which include those of builds."""
     indexes, rule = needs.indexes, needs.indexes.rule
     has_limits = rule.supplemental or rule.included or rule.excluded or indexes.is_for_locked
-    has_own_order = has_limits or indexes.urls[-1:] != (indexes.default,)
-    if not (needs.installer is Installer.PROJECT_TOOL and indexes.urls and has_own_order):
+    is_default_last = indexes.urls[-1:] == (indexes.default,)
+    has_own_order = indexes.urls and (has_limits or not is_default_last)
+    if needs.installer is not Installer.PROJECT_TOOL or not has_own_order:
         return _default_last(stored, needs, indexes.urls)._replace(rule=rule)
+    # The project's tool keeps to the order in which the indexes are declared.
     answering = {url: stored.index_at(url) for url in indexes.urls}
     urls = tuple(dict.fromkeys(answering.values()))
     return IndexOrder(
@@ -133,14 +141,15 @@ def _default_last(stored: StoredPackages, needs: Needs, extra: Sequence[str]) ->
     """Return an order with the `extra` indexes first, and the tool's default index last."""
     indexes = needs.indexes
     last = stored.index_at(indexes.default)
-    # The node's own index answers for what is not relayed, such as PyPI behind a mirror.
+    # Leave out the indexes for which the node's own one answers, such as PyPI behind a mirror.
     relayed = [url for url in extra if url in stored.relayed]
     if last == NODE_INDEX:
-        # The node's index stands for upstream, which must not also be asked before the others.
+        # If upstream is among the extra indexes, it goes last, in the place of the node's index.
+        # Both have the same pages, which must not be preferred to those of the other indexes.
         last = next((url for url in relayed if url in stored.upstream), NODE_INDEX)
     return IndexOrder(
         urls=(*(url for url in relayed if url != last), last),
-        # Whichever index pip asks, the node answers for the names that have another source.
+        # Whichever index pip asks, the node itself answers for private and routed names.
         has_other_sources=needs.installer is not Installer.PROJECT_TOOL and last != NODE_INDEX,
         link_pages=indexes.link_pages,
         has_only_links=indexes.no_index,

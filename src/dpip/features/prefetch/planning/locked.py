@@ -1,7 +1,11 @@
 """Plans the packages of a lock file.
 
 A locked package needs only its URL, or its page. From that, one file is chosen for each version of
-the system (`platforms.py`). The page is the node's, so it lacks what rules withhold.
+the system (`platforms.py`). Pages come through the node, dpip's local server, so they lack the
+files that its rules withhold, such as blocked ones.
+
+A task is one project on one Python and platform (its `target`), and its plan has the files that it
+needs. A file that cannot be had becomes a concern of the plan, and not an error (`concerns.py`).
 """
 
 from __future__ import annotations
@@ -59,6 +63,7 @@ def plan_lock(view: IndexView, git: GitDependencies, task: InstallTask) -> Plan:
             plans[package] = _plan_listed(view, package, pages[package], task)
 
     if tool_of(task.project.path) is UV:
+        # uv reads even the archives that it does not install, to check its lock file.
         for package in lock.unselected_archives:
             if package.name not in task.excluded:
                 plans[package] = _plan_archive(view, package, task)
@@ -71,12 +76,12 @@ def plan_lock(view: IndexView, git: GitDependencies, task: InstallTask) -> Plan:
         sets.append(PackageSet(planned(wanted)))
     if lock.production is not None:
         sets.append(PackageSet(planned(lock.production), is_production=True))
-    limited = [
+    limited_pythons = [
         pythons
         for package, page in pages.items()
         for pythons in wheel_pythons(package, page, task.target)
     ]
-    return replace(Plan.sum(plans.values()), sets=tuple(sets), wheel_pythons=tuple(limited))
+    return replace(Plan.sum(plans.values()), sets=tuple(sets), wheel_pythons=tuple(limited_pythons))
 
 
 def files_with_other_metadata(view: IndexView, task: InstallTask) -> Iterator[CandidateFile]:
@@ -123,7 +128,9 @@ def chosen_files(
     """Return the files of a release that the machines of a task choose on a page."""
     machines, formats = task.machines, task.needs.limits.formats
     chosen = set(locked_files(package, page, task.target, formats)[:1])
-    if machines.all_versions and (chosen or not machines.names_version):
+    # If the user has named a version of the system, wheels for others cannot replace its file.
+    lacks_required_file = machines.names_version and not chosen
+    if machines.all_versions and not lacks_required_file:
         newest = platforms.with_version(task.target)
         files = locked_files(package, page, newest, formats)
         chosen |= platforms.wheels_for_all_versions(files, newest)
@@ -169,6 +176,7 @@ def _plan_listed(
         if file.filename in listed:
             offered.append(listed[file.filename])
         elif view.stored.own.in_snapshots(project_for_hash(file.sha256 or "")):
+            # A snapshot lists a file under its hash if another file has the same name.
             offered.append(file)
         else:
             lacking.append(file)
@@ -182,10 +190,12 @@ def _plan_listed(
         return plan + _plan_of_missing(package, f"{lacking[0].filename} is not stored")
     why = _why_no_file(view, package, page, task)
     if not offered and view.why_withheld(package.name):
-        # Without `plan`: `check_files` would name the rule again for a package without files.
+        # `plan` is left out. Its package has no files, so `fetching/check.py` would look it up in
+        # the rules by name, and report the same block again.
         return _plan_of_missing(package, why)
     for_target = locked_files(package, choices, task.target, formats)
-    if not for_target or for_target[0] in lacking:
+    is_target_served = for_target and for_target[0] not in lacking
+    if not is_target_served:
         return plan + _plan_of_missing(package, why)
     # Only other machines want the lacking files, and they would fail with a network too.
     return plan.with_concerns(
@@ -219,7 +229,7 @@ def _why_no_file(
 
 
 def _page_of_lock(package: LockedPackage) -> ProjectPage | None:
-    """Return the files of a lock that has their URLs. Its tool then reads no page."""
+    """Return a page made of the files in the lock file; None unless that has all their URLs."""
     if not all(file.url for file in package.files):
         return None
     files = (File(file.filename, file.url, {"sha256": file.sha256}) for file in package.files)
@@ -250,8 +260,10 @@ def _pages(
 def _index_not_followed(package: LockedPackage, task: InstallTask) -> str | None:
     """Return a package's index if dpip cannot ask it, as when its host is a variable."""
     indexes = task.needs.indexes
-    # Such a lock file does not say which of the project's indexes a package is from.
-    if indexes.is_for_locked and not (indexes.urls and package.index):
+    # A tool that seeks locked packages on all indexes may find this one on any that dpip cannot
+    # ask, unless the lock file names the package's index.
+    is_index_known = indexes.urls and package.index
+    if indexes.is_for_locked and not is_index_known:
         return next(iter(indexes.not_followed), None)
     if package.index and not index_root(package.index):
         return hide_secrets(package.index)

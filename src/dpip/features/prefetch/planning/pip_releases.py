@@ -7,6 +7,8 @@ pre-release, and it falls back on one even if a final release matches but is yan
 What pip allows depends on the requirements in the solution. So the resolver is allowed too much at
 first. If pip would have refused one of its choices, the release that is to blame is excluded, and
 the search is repeated.
+
+A `Pin` is a release that the resolver has chosen. A `Concern` says why it has found no solution.
 """
 
 from __future__ import annotations
@@ -41,7 +43,9 @@ class SearchAsPip:
 
     def solve(self) -> Solution | Concern:
         """Return a solution that pip would accept, or why there is none."""
-        lenient, strict = replace(self.request, tries_yanked=True), self.request
+        lenient = replace(self.request, tries_yanked=True)
+        # The fallback if `lenient` fails. It allows only final releases of the refused packages.
+        strict = self.request
         for _ in range(MAX_SEARCHES):
             solution = self.search(lenient)
             if isinstance(solution, Concern):
@@ -61,9 +65,10 @@ class SearchAsPip:
             exclusion = UserRequirement(Requirement(blamed.name, f"!={blamed.version}"))
             lenient = replace(lenient, constraints=(*lenient.constraints, exclusion))
         if strict != self.request:
-            # This also rules out hundreds of nightly builds at once.
+            # Start over. This also helps if there are too many nightly builds to exclude singly.
             return SearchAsPip(strict, self.search, self.pip).solve()
-        # This search fails with a reason that names the yanks, and not the added exclusions.
+        # Search once more without the added exclusions, so that a failure names the real cause,
+        # such as a yanked release.
         return self.search(replace(strict, releases=lenient.releases))
 
     def _is_refused(self, pin: Pin, pins: Sequence[Pin]) -> bool:
@@ -72,7 +77,7 @@ class SearchAsPip:
         if pin.url or not (is_yanked or is_prerelease(pin.version)):
             return False
         wanted = self._requirement_on(pin.name, pins)
-        if is_yanked and not is_pin(wanted):
+        if is_yanked and not is_pin(wanted):  # pip takes a yanked release only for an exact version
             return True
         return is_prerelease(pin.version) and self._takes_only_final(wanted)
 
@@ -106,6 +111,7 @@ class SearchAsPip:
             return False
         if not self.pip.falls_back_on_prerelease(wanted):
             return True
+        # pip falls back on a pre-release only if no final release matches, not even a yanked one.
         with_yanked = replace(self.request, tries_yanked=True)
         return self._has_match(wanted, _only_final(with_yanked, wanted.name))
 

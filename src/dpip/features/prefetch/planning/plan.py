@@ -1,4 +1,9 @@
-"""The files that an install needs. Values only."""
+"""The `Plan`: the files that an install needs. Values only.
+
+A plan is made for a task, which is one project on one Python and platform. Its concerns say why the
+install may fail offline: a problem is known to break it, and a doubt only may (`concerns.py`). A
+trial is a real install by `dpip prefetch --build` (`recordings.py`).
+"""
 
 from __future__ import annotations
 
@@ -43,11 +48,12 @@ class PackageSet(NamedTuple):
 
 
 class RecordedCommit(NamedTuple):
-    """The commit of a branch or a tag. `is_earlier`: it is from a record, and not from the host."""
+    """The commit that a branch or a tag of a git dependency points to."""
 
     source: GitSource
     commit: str
     is_earlier: bool
+    """Whether the commit is that of an earlier prefetch, because the git host has not answered."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,10 +73,11 @@ class Plan:
     concerns: tuple[Concern, ...] = ()
     commits: tuple[RecordedCommit, ...] = ()
     builds: tuple[BuildNeeds, ...] = ()
+    """The build requirements of each source archive, repository and local project."""
     looked_up: tuple[str, ...] = ()
     """The names for which the tool will ask its indexes."""
     left_out: tuple[str, ...] = ()
-    """The excluded names that a resolved package or a requirement has asked for."""
+    """The names that the user has excluded, although a package or a requirement asks for them."""
     not_offered: tuple[str, ...] = ()
     """What a build backend may ask for, but no index has."""
     wheel_pythons: tuple[WheelPythons, ...] = ()
@@ -92,7 +99,7 @@ class Plan:
 
     @classmethod
     def sum(cls, plans: Iterable[Plan]) -> Plan:
-        """Return the plan that has everything of some parts."""
+        """Return one plan with the contents of all `plans`, except `on_team_node`."""
         parts = list(plans)
         return cls(
             packages=_merged(part.packages for part in parts),
@@ -119,7 +126,7 @@ class Plan:
 
     @property
     def unbuilt_sources(self) -> tuple[str, ...]:
-        """The `Concern.source` of each build that may need more."""
+        """The hash, commit or path of each package whose build may need more than is planned."""
         return tuple(concern.source for concern in self.concerns if concern.source)
 
     @property

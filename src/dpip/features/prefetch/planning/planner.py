@@ -1,4 +1,7 @@
-"""Puts the plan of a task together.
+"""Puts together the plan (the files to store) of a task (a project on one Python and platform).
+
+What may break the install offline is added as a concern. One that is not certain to is a doubt
+(`concerns.py`). An `IndexOrder` has the indexes that the project's tool asks, the default one last.
 
 If a chosen file is a source archive, the install will build it, and the requirements of that build
 are resolved in turn. They are written inside the archive, so a plan is complete only once its
@@ -87,7 +90,8 @@ class Planner:
         plan = self._with_builds(plan, requirements)
         self._store_answers(plan.looked_up, order)
         if self._view.is_offline:
-            # Only the home needs such pages. A snapshot answers for every index.
+            # A missing answer matters only for an install from this home. Online, the plan may be
+            # for a snapshot, which answers for every index.
             plan = plan.with_concerns(self._concerns_about_unanswered(plan.looked_up, order))
         if plan.needs_login:
             return plan
@@ -102,7 +106,8 @@ class Planner:
         if tool_of(task.project.path) is not UV:
             return
         order = order_for_solving(self._stored, task.needs)
-        # uv looks a package of --find-links up on all indexes too, but not one of a flat index.
+        # uv asks all indexes about a package from --find-links too. It does not if the project
+        # declares the page as a flat index, so those pages are left out.
         declared = {index_root(named.url) for named in project_indexes(task.project.folder)}
         link_pages = set(map(index_root, order.link_pages)) - declared
         names = set()
@@ -110,7 +115,8 @@ class Planner:
             index = index_root(package.index)
             if package.url or not index:
                 continue
-            # The name of a package on any other index may be a secret.
+            # Ask only about packages from those pages, or from the default index, which is last.
+            # A package from an extra index may be private, and asking would reveal its name.
             if index in link_pages or self._stored.index_at(index) == order.urls[-1]:
                 names.add(package.name)
         self._store_answers(names - task.excluded, order)
@@ -119,7 +125,7 @@ class Planner:
         self, wanted: Requirements, plan: Plan, order: IndexOrder, task: InstallTask
     ) -> Iterator[WheelPythons]:
         """Yield the Pythons for which the `==` pins, as from pip-compile, have wheels."""
-        # Most releases have a wheel for all Pythons, which shows without their pages.
+        # A release with a pure wheel suits all Pythons, so its page need not be read.
         pure_releases = {
             (package.name, package.version)
             for package in plan.packages
@@ -130,7 +136,8 @@ class Planner:
             version = pin.specifier.removeprefix("==")
             if (pin.name, version) in pure_releases:
                 continue
-            if parse_version(version) and task.target.matches(pin.marker):
+            is_exact_pin = parse_version(version) is not None
+            if is_exact_pin and task.target.matches(pin.marker):
                 page = self._view.stored_page(pin.name, version, order)
                 yield from wheel_pythons(LockedPackage(pin.name, version), page, task.target)
 
@@ -145,7 +152,8 @@ class Planner:
         """Add what the builds of a plan require. Those packages may have to be built in turn."""
         order = requirements.order
         if not order.link_pages:
-            # dpip seeks no build requirements in a folder of --find-links, so an index stands in.
+            # With --no-index and no web page of --find-links, only local folders are left. dpip
+            # does not search those for build requirements, so it asks the indexes after all.
             requirements = replace(requirements, order=order._replace(has_only_links=False))
         locked: set[PlannedPackage] = set()
         if requirements.task.needs.lock.packages:
@@ -166,7 +174,11 @@ class Planner:
             plan += Plan.sum(planned[build] for build in waiting)
 
     def _without_harmless_builds(self, plan: Plan, planned: Mapping[BuildNeeds, Plan]) -> Plan:
-        """Drop the doubts about build requirements whose wheels show that nothing runs them."""
+        """Drop the doubt about each build none of whose requirements turns out to be a plugin.
+
+        A build has `plugin_groups` if its only doubt is that a plugin may fetch more. `planned` has
+        the packages that are installed for each build.
+        """
         harmless = {
             build
             for build, environment in planned.items()
@@ -177,7 +189,7 @@ class Planner:
         return replace(plan, concerns=remaining)
 
     def _may_be_plugin(self, package: PlannedPackage, build: BuildNeeds) -> bool:
-        """Return whether a build may load a package as a plugin. In doubt, it may."""
+        """Return whether a build may load a package as a plugin; True if that is unknown."""
         if package.name in KNOWN_REQUIREMENTS:
             return False
         file = next(iter(by_filename(package.files)), None)
@@ -201,11 +213,12 @@ class Planner:
         try:
             with index.opened(file) as path:
                 build = build_needs(build_files_in_archive(path, name), name, sourced=None)
-                # A doubt about plugins may be dropped later, so hidden dependencies come before it.
+                # Only one reason is reported. A doubt about plugins must not take the place of
+                # hidden dependencies, because `_without_harmless_builds` may drop it later.
                 has_lasting_doubt = build.doubt and not build.plugin_groups
-                has_hidden_dependencies = (
-                    not (has_lasting_doubt or is_locked) and static_metadata(path, name) is None
-                )
+                has_hidden_dependencies = False
+                if not is_locked and not has_lasting_doubt:
+                    has_hidden_dependencies = static_metadata(path, name) is None
         except DpipError as error:
             return Plan(concerns=(unsolved(error.message),))
 
@@ -226,7 +239,7 @@ class Planner:
 
     def _store_answers(self, looked_up: Iterable[str], order: IndexOrder) -> None:
         """Store what each index says about the names that a tool will look up on it."""
-        # One index after the other: an answer of the first may spare the next one the question.
+        # `_unanswered` is lazy on purpose: once one index has a name, the next may not be asked.
         for index, names in self._unanswered(looked_up, order):
             self._view.store_answers(index, names)
 
@@ -248,25 +261,26 @@ class Planner:
             return
         stored = self._stored
         self._view.wait_for_pages()
-        # For a routed name, the node answers without asking the tool's indexes.
+        # If the user has routed a name to a source of its own, the tool's indexes are not asked.
         names = sorted(
             name for name in looked_up if stored.routes.source_of(name) == DEFAULT_SOURCE
         )
         if order.has_other_sources:
             names = [name for name in names if not stored.own.has_other_source(name)]
         offered = OfferedPackages(stored, order)
+        # With the strategy "first-index", a tool stops at the first index that has a name. If its
+        # order is uncertain, as with `uv pip`, any extra index may be first and get all names. The
+        # default index stays last. It is often public, and need not learn the names of the others.
+        has_unknown_first = order.rule.strategy == "first-index" and not order.is_certain
         for index in order.urls:
-            # Under this strategy, any extra index may be the first: `uv pip` has an order of its
-            # own. The last one is often public, and need not learn the names that another has.
-            is_first_index = order.rule.strategy == "first-index"
-            may_be_first = is_first_index and not order.is_certain and index != order.urls[-1]
+            may_be_first = has_unknown_first and index != order.urls[-1]
             asked = [name for name in names if may_be_first or index in offered.asked_for(name)]
             if lacking := stored.unanswered(index, asked):
                 yield index, lacking
 
 
 def _as_pip_argument(path: Path) -> str:
-    """Return a path for `pip install`, such as ./src/time. Plain `time` would be looked up."""
+    """Return a path for `pip install`, such as ./lamp. Plain `lamp` would name a package."""
     path = shown_path(path.resolve())
     if path.is_absolute() or path == Path():
         return path.as_posix()

@@ -4,7 +4,9 @@
 without running its code. Its build is added to the plan, and its dependencies take its place in a
 request, unless a lock file lists them already.
 
-See docs/design.md#git-dependencies.
+A task is one project on one Python and platform, and its plan has the files that it needs. An error
+becomes a concern of the plan (`concerns.py`). To "follow" a requirement is to check out its
+repository and read it. See docs/design.md#git-dependencies.
 """
 
 from __future__ import annotations
@@ -51,7 +53,7 @@ if TYPE_CHECKING:
     from dpip.resolver.search.facts import PackageSource
 
 MAX_REQUIRED = 200
-"""Git requirements of one project, with those that its repositories have in turn."""
+"""Most git requirements of one project, with those that its repositories have in turn."""
 _TOO_MANY = Plan(concerns=(missing(f"it has more than {MAX_REQUIRED} git dependencies"),))
 
 
@@ -79,7 +81,7 @@ class RequestWithGit(NamedTuple):
 
     plan: Plan
     request: ResolveRequest
-    """The request with the git packages' dependencies. Only `for_solver` may go to an index."""
+    """The request with the git packages' dependencies. Solve `for_solver()`, and never this."""
     followed: dict[str, str]
     """The URL of each package that was followed to its repository."""
     limits: dict[str, str]
@@ -97,12 +99,10 @@ class RequestWithGit(NamedTuple):
         """Yield what a solution needs from a URL: further packages, or extras of followed ones."""
         urls = self.limits | self.followed
         for requirement in self.wanted(pins):
-            if requirement.name in urls and (
-                requirement.extras or requirement.name not in self.followed
-            ):
-                yield Requirement(
-                    requirement.name, extras=requirement.extras, url=urls[requirement.name]
-                )
+            name = requirement.name
+            is_covered = name in self.followed and not requirement.extras
+            if name in urls and not is_covered:
+                yield Requirement(name, extras=requirement.extras, url=urls[name])
         yield from (
             requirement
             for requirement in git_requirements(pins, self.request)
@@ -118,7 +118,10 @@ class GitDependencies:
         self._task = task
         self._checkouts: dict[tuple[GitSource, str], _Checkout] = {}
         self._visible_repositories = {source.project for source in task.needs.shown_repositories}
-        """The repositories that a command finds by itself (`client/git/named.py`)."""
+        """The repositories that a later install finds in its own files (`client/git/named.py`).
+
+        Each other one needs an indirect record, which tells the install about it.
+        """
         self.for_other_targets: list[Requirement] = []
         """The requirements of the repositories read so far whose marker excludes the target."""
 
@@ -162,11 +165,13 @@ class GitDependencies:
                     continue
                 added.append(UserRequirement(dependency, f"the repository of {package.name}"))
                 sources += [source for source in named if source.index and source not in sources]
+        # A request with hashes names all dependencies itself.
         if not lists_everything(request):
             request = structs.replace(request, requirements=(*request.requirements, *added))
-        # Another package may require a withheld name too, and an index may have a stranger's.
+        # Keep the names whose source dpip cannot follow from the solver, whoever requires them. It
+        # would ask an index, where they may belong to a stranger.
         request = request_without(structs.replace(request, sources=tuple(sources)), withheld)
-        # The first limit on a name counts.
+        # Reversed, so that the first limit on a name wins.
         limits = {limit.name: limit.url for limit in reversed(install.limits_by_url)}
         return RequestWithGit(plan, request, urls, limits)
 
@@ -181,7 +186,8 @@ class GitDependencies:
                 return f"dpip cannot follow the source of {wanted.name}: {source.problem}"
             if not source.index:
                 continue
-            # The node is told of a command's indexes before any repository is read.
+            # The node learns a command's indexes before any repository is read, so a repository
+            # cannot add one.
             if index_root(source.index) not in index_roots(self._task.index_urls()):
                 return (
                     f"it takes {wanted.name} from the index {without_credentials(source.index)},"
@@ -251,7 +257,7 @@ class GitDependencies:
         key = source, subdirectory
         if key in self._checkouts:
             return self._checkouts[key]
-        # Each build has a request of its own, and may require a further repository.
+        # `follow` limits only one request. Builds have their own, and could go on without end.
         if len(self._checkouts) >= MAX_REQUIRED + len(self._task.needs.lock.packages):
             return _Checkout(_TOO_MANY)
         try:
@@ -274,7 +280,7 @@ class GitDependencies:
             plan += Plan(commits=(RecordedCommit(source, revision.commit, revision.is_earlier),))
         if build.doubt:
             plan = plan.with_concerns([unbuilt(build.doubt, name, revision.commit)])
-        # A command also finds the repositories in the pyproject.toml of each one that it gets.
+        # An install also reads this pyproject.toml, so the repositories in it need no record.
         required = sources_in(texts.get(PROJECT_FILE, ""))
         self._visible_repositories.update(other.project for other in required)
         return _Checkout(plan, project, revision.commit)

@@ -1,4 +1,7 @@
-"""The requirements that apply in one environment: those of a request, and of its pins. Pure."""
+"""The requirements that apply in one environment: those of a request, and of its pins. Pure.
+
+A pin is a release that the resolver has chosen, and `pin.record` is its metadata.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ if TYPE_CHECKING:
 def applying(
     requirements: Iterable[Requirement], extras: Sequence[str], target: Target
 ) -> Iterator[Requirement]:
-    """Yield the requirements of a package that hold with some of its extras, without markers."""
+    """Yield the requirements whose marker holds on a target with `extras`, with it removed."""
     for requirement in requirements:
         if any(target.matches(requirement.marker, extra) for extra in ("", *extras)):
             yield replace(requirement, marker="")
@@ -68,6 +71,6 @@ def combined(name: str, requirements: Iterable[Requirement]) -> Requirement:
 
 
 def is_prerelease(version: str) -> bool:
-    """Return whether a version is such as 2.0rc1 or 2.0.dev1."""
+    """Return whether a version is a pre-release, such as 2.0rc1 or 2.0.dev1."""
     parsed = parse_version(version)
     return parsed is not None and parsed.is_prerelease

@@ -7,6 +7,9 @@ The resolver alone does not give the tool's answer, for three reasons that show 
 - pip has its own rules for pre-releases and yanked releases (`pip_releases.py`).
 
 So the request is amended and solved again, until its solution calls for no further change.
+
+A task is one project on one Python and platform. Its recordings say what real runs have fetched and
+built (`recordings.py`). A failure is returned as a `Concern`, and is not raised.
 """
 
 from __future__ import annotations
@@ -79,7 +82,8 @@ class ToolSolver:
         """
         not_followed = task.needs.indexes.not_followed
         if request.requirements and not_followed and not task.needs.indexes.no_index:
-            # Any name may be a private one there, and another index may have a stranger's.
+            # Any requirement may be a private package of the index that dpip cannot ask. On the
+            # other indexes, the same name may belong to a stranger.
             return unsolved(
                 f"dpip cannot follow the index {not_followed[0]}, so it asks no other one"
             )
@@ -113,12 +117,13 @@ class ToolSolver:
         # Each search may get further, to metadata that requires more from git.
         left_out: set[str] = set()
         search = first = self._search(request, order)
-        while not search.from_git <= left_out:
+        while not left_out.issuperset(search.from_git):
             left_out |= search.from_git
             search = self._search(request_without(request, left_out), order)
         if isinstance(search.result, Concern):
             return first.result
-        # A name may have been from a release that was not chosen.
+        # `left_out` may have names that only a rejected release requires from git. So search once
+        # more, and leave out only those that the chosen releases require from there.
         needed = {requirement.name for requirement in git_requirements(search.result.pins, request)}
         return self._search(request_without(request, needed), order).result
 
@@ -173,7 +178,7 @@ def _shown_by_builds(
     if lists_everything(request):
         return
     built: dict[str, RecordedFile] = {}
-    # A later recording replaces an earlier one, so those of the same platform come last.
+    # The last entry for a file wins, so recordings of the task's platform and Python sort last.
     recordings = (*task.other_recordings, *task.recordings)
     for recording in sorted(recordings, key=task.has_platform_and_python_of):
         built |= {file.filename: file for file in recording.built_files}
@@ -183,13 +188,14 @@ def _shown_by_builds(
             continue
         requires = map(parse_dependency, file.built_requires or ())
         for requirement in applying(requires, _wanted_extras(pin, request, pins), request.target):
-            # The recording has what came from git.
-            if not requirement.url or index_root(requirement.url):
+            # The resolver must not see git URLs. Those files are planned from the recording.
+            is_on_index_or_web = not requirement.url or index_root(requirement.url)
+            if is_on_index_or_web:
                 yield UserRequirement(requirement, f"the build of {file.filename}")
 
 
 def _wanted_extras(pin: Pin, request: ResolveRequest, pins: Sequence[Pin]) -> list[str]:
-    """Return the extras that are asked of a pin. Before its build, it seems not to have them."""
+    """Return the extras that are asked of a pin. `pin.extras` may lack them until it is built."""
     extras: list[str] = []
     for requirement in all_requirements(request, pins):
         if requirement.name == pin.name:

@@ -1,4 +1,12 @@
-"""Plans requirements that no lock file has resolved: those of a project, or of a build."""
+"""Plans requirements that no lock file has resolved: those of a project, or of a build.
+
+A task is one project on one Python and platform (its `target`), and its plan has the files that it
+needs. It may cover several versions of the system, such as of glibc or macOS (`platforms.py`). A
+concern says why the install may fail offline; a doubt is one that is not certain (`concerns.py`).
+
+`_resolve` solves a request in layers, each of which calls the next: `_for_all_pips`, `_with_git`,
+`_on_all_systems` and `_solve`.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +49,7 @@ if TYPE_CHECKING:
     from dpip.resolver.markers.environment import Target
 
 MAX_LINES = 1000
-"""Number of requirements that are solved one by one if they have no solution together."""
+"""Most requirements that are solved one by one if they have no solution together."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,7 +85,7 @@ class RequirementsPlanner:
 
         if production := wanted.production:
             if wanted.universal is not None:
-                # The tool locks all groups together, whichever it installs.
+                # The tool makes one lock file for all groups, so it takes the same versions here.
                 versions = {pin.name: (pin.version,) for pin in whole.pins}
                 request = structs.replace(production.request, preferences=versions)
                 production = production._replace(request=request)
@@ -197,13 +205,14 @@ class RequirementsPlanner:
         plan = followed.plan + Plan(
             packages=tuple(map(self._package_of, pins)),
             concerns=tuple(concerns),
-            # A package with a source is looked for there alone.
+            # The tool does not search its indexes for a pin with a URL or an index of its own.
             looked_up=tuple(pin.name for pin in pins if not (pin.written or pin.url)),
             left_out=tuple(sorted(self.task.excluded & required)),
         )
         if concerns:
             return _Resolved(plan, (), is_solved=False)
-        return _Resolved(plan, solutions[-1].pins, is_solved=True)
+        on_oldest_system = solutions[-1]
+        return _Resolved(plan, on_oldest_system.pins, is_solved=True)
 
     def _on_all_systems(self, request: ResolveRequest, pip: PipRules) -> list[Solution | Concern]:
         """Return the results for each version of the system, the oldest last."""
@@ -214,7 +223,7 @@ class RequirementsPlanner:
         if isinstance(on_target, Solution):
             return [*results, on_target]
         if results and not self.task.machines.names_version:
-            # "linux" does not promise a certain glibc. The coverage says which one is needed.
+            # A platform such as plain "linux" names no glibc, so solutions for newer ones suffice.
             return results
         return [*results, *self._line_by_line(request, on_target, pip)]
 
@@ -314,7 +323,10 @@ def _doubts_about_uv_pip(
 def _needed_elsewhere(
     wanted: Requirements, pins: Sequence[Pin], of_repositories: Sequence[Requirement]
 ) -> Iterator[str]:
-    """Yield what a tool that locks for all environments needs besides the pins for this one."""
+    """Yield what a tool that locks for all environments needs besides the pins for this one.
+
+    `wanted.universal` is the project's `requires-python`, or None if its tool does not lock so.
+    """
     if wanted.universal is None:
         return
     target = wanted.everything.target
@@ -332,8 +344,8 @@ def _needed_elsewhere(
             yield requirement.name
     # The lock file must also hold for the oldest Python of the project, which a pin for this one
     # may not support.
-    ends = RequiresPython.parse(wanted.universal).oldest_and_newest
-    oldest = ends[0] if wanted.universal and ends else target.python
+    project_pythons = RequiresPython.parse(wanted.universal).oldest_and_newest
+    oldest = project_pythons[0] if wanted.universal and project_pythons else target.python
     for pin in pins:
         if not RequiresPython.parse(pin.record.requires_python).includes(oldest):
             yield f"an older {pin.name}"

@@ -29,7 +29,10 @@ class WheelPythons(NamedTuple):
 def wheel_pythons(
     package: LockedPackage, page: ProjectPage | UnavailableFact, target: Target
 ) -> Iterator[WheelPythons]:
-    """Yield the Pythons of a package, unless it has no wheels for the platform, or one for all."""
+    """Yield one item with the Pythons for which a package has wheels on the target's platform.
+
+    Yields nothing if it has no such wheel, or one that suits every Python 3.
+    """
     pythons: set[str] = set()
     for wheel in filter(None, map(wheel_name, _filenames(package, page))):
         if not _suits_platform(package.name, wheel.platforms, target):
@@ -45,6 +48,7 @@ def wheel_pythons(
 
 def _suits_platform(name: str, platforms: Iterable[str], target: Target) -> bool:
     """Return whether a target takes a wheel with these platform tags, whatever its Python."""
+    # Tags are ranked by file name, so make one up in which only the platform can mismatch.
     for_any_python = f"{name.replace('-', '_')}-0-py3-none-{'.'.join(platforms)}.whl"
     return target.tags.rank(for_any_python) is not None
 

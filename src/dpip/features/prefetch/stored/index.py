@@ -2,6 +2,11 @@
 
 An index is named by its URL, and the node's own index by `NODE_INDEX`. Archives by URL and from
 pages of --find-links are in `StoredUrls`.
+
+The home is dpip's data folder, and its catalog is the database of pages and files. The node is
+dpip's local server: these classes show what it would answer offline. A snapshot is a bundle of
+packages for machines without a network. A guard has the rules that withhold files: a block, or a
+cooldown for files that are too new. A followed index is one on IPFS (`features/published/`).
 """
 
 from __future__ import annotations
@@ -137,7 +142,7 @@ class StoredIndex:
 
     @cached_property
     def connection(self) -> ConnectionSettings:
-        """The tool's settings. Not read in advance: that may start a Python with new packages."""
+        """The tool's connection settings. pip's are read late, as that may start a Python."""
         return self._connection or connection_settings()
 
     def has(self, file: CandidateFile) -> bool:
@@ -195,14 +200,17 @@ class StoredIndex:
         return ""
 
     def page_record(self, name: str) -> PageRecord | None:
-        """Return the last answer of this index about a project, if the tool would get it."""
+        """Return the last answer of this index about a project, or None.
+
+        An answer that came without verified TLS counts only if the tool trusts that host.
+        """
         record = self._catalog.page_record(name)
         if record is None or not record.came_unverified:
             return record
         return None if self.needs_certificate(record.origin or self._index) else record
 
     def needs_certificate(self, url: str) -> bool:
-        """Return whether the tool verifies a URL's host. Unverified answers are kept apart."""
+        """Return False only for an https URL whose host the tool trusts without a certificate."""
         return not (url.startswith("https:") and self.connection.is_trusted(url))
 
     def has_page(self, name: str) -> bool:
@@ -216,7 +224,8 @@ class StoredIndex:
         record = self._catalog.page_record(name)
         if record is not None and record.source != DEFAULT_SOURCE:
             return True
-        # The result is cached, because this is called several times for each file of an install.
+        # The files of a followed index have ipfs:// URLs. The search for those is cached, because
+        # this is called several times for each file of an install.
         if (revision := self._catalog.revision(name)) is None:
             return False
         if revision not in self._links_to_ipfs:
@@ -255,7 +264,8 @@ class StoredIndex:
         if self._guard is None or not (rules := self._guard.rules(name)):
             return []
         files = listed_files(part)
-        # A cooldown notes when files without a time have appeared, and does so for a whole page.
+        # Two cases need the whole page: a block of the entire project, and a cooldown for files
+        # without an upload time, since the guard then notes when each file has first appeared.
         if rules.block() or (rules.cooldown and any(file.uploaded is None for file in files)):
             return self._guard.decisions(name)
         return self._guard.decide(rules, files)
@@ -267,7 +277,9 @@ class StoredIndex:
     def _read_page(
         self, name: str, versions: Sequence[str] | None, *, with_stored: bool = False
     ) -> _PagePart | None:
-        """Return a page after the node's steps that add files, or None if there is no page.
+        """Return a page as the node would offer it, or None if there is no page.
+
+        The node adds the files of snapshots, kept files that the index has deleted, and uploads.
 
         The stored page is decoded only as far as needed: the files of `versions` (None means all),
         and `with_stored` also the files that are in the store.
@@ -280,7 +292,8 @@ class StoredIndex:
         added = [*self.in_snapshots(name), *deleted]
         if uploads:
             added += uploads.files
-        # Each step compares a file only with its own release, unless its name does not show that.
+        # An added file is compared only with the stored files of its release, so these must be
+        # decoded too. If its name does not show the release, the whole page must be.
         releases = (release_of(file.filename) for file in added)
         are_releases_known = all(release and release[0] == name for release in releases)
         if not self.page_record(name):
@@ -312,9 +325,9 @@ class StoredIndex:
             if not with_stored:
                 return [is_of_versions(link.filename) for link in links]
             hashes = [link.sha256 for link in links]
-            # A file without a hash may be stored under another key.
+            # None keeps the links without a hash, whose files may be stored under another key.
             stored = {None, *self._catalog.stored_keys(filter(None, hashes))}
-            # Rules withhold a file by its name, which a page may list twice.
+            # Choose by name: a page may list a name twice, and a rule about either withholds both.
             names = {link.filename for link in links if link.sha256 in stored}
             return [
                 link.filename in names or (bool(versions) and is_of_versions(link.filename))
@@ -331,8 +344,8 @@ class StoredIndex:
         source = self._routes.source_of(name) if self._routes else DEFAULT_SOURCE
         deleted = restorable_files(catalog, name, source)
         kept = kept_files(catalog, self._archives, deleted, self._prefetched)
-        # Other URLs are those of a followed index, which may be a closed one. The node then puts
-        # nothing back.
+        # A URL that is not http or https is from a followed index. If that is the only source of
+        # the project, the node restores no deleted file. So such files are not counted on.
         return [yanked_entry(catalog, file) for file in kept if file.url.startswith("http")]
 
     def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact:
@@ -395,14 +408,15 @@ class StoredUrls(StoredIndex):
     def links_on(self, url: str) -> tuple[File, ...] | None:
         """Return the files on a page of --find-links; None if it is not stored."""
         if (archive := archive_at(url)).filename.endswith(ARCHIVE_SUFFIXES):
-            # The tools take it like a page with this one link.
+            # The URL is that of an archive, which the tools take like a page with this one link.
             self._linked_urls.add(archive.url)
             hashes = {"sha256": archive.sha256} if archive.sha256 else {}
             return (File(archive.filename, archive.url, hashes),)
         if url not in self._links:
             page = self._stored_link_page(url)
             if page is None:
-                # The node answers with the files of its snapshots, which are on their own pages.
+                # With snapshots, the node answers all the same, so the page is not missing. It
+                # counts as empty here, because their files are found on the pages of projects.
                 return () if self._snapshots and self._snapshots.has_any else None
             self._links[url] = tuple(file for file in page.files if index_root(file.url))
             self._linked_urls.update(file.url for file in self._links[url])
@@ -410,7 +424,8 @@ class StoredUrls(StoredIndex):
 
     def _stored_link_page(self, url: str) -> Project | None:
         """Return a stored page of --find-links. For a trusted host, an unverified one counts."""
-        for verify_tls in {True, self.needs_certificate(url)}:
+        tls_modes = [True] if self.needs_certificate(url) else [False, True]
+        for verify_tls in tls_modes:
             if catalog := stored_links(self._catalog, as_requested(url), verify_tls=verify_tls):
                 return catalog.project(LINKS)
         return None
@@ -482,15 +497,15 @@ class StoredUrls(StoredIndex):
 
 
 def project_for_hash(sha256: str) -> str:
-    """Return the project under which a snapshot lists a file that has the name of another one."""
+    """Return the made-up project under which a snapshot lists a file whose name is taken."""
     return f"sha256-{sha256[:32]}"
 
 
 def _key_in_url(url: str) -> str:
-    """Return the key of a file in its URL on a node."""
+    """Return the KEY in a node's URL for a file, which ends in /KEY/FILENAME."""
     return url.rsplit("/", 2)[-2]
 
 
 def not_stored(name: str) -> UnavailableFact:
-    """Return what the solver gets in the place of a page."""
+    """Return what the solver gets in the place of a page that is not stored."""
     return UnavailableFact("offline", f"{name} is not stored", names_project=True)

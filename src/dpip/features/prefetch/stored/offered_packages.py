@@ -1,4 +1,8 @@
-"""The stored packages as a tool sees them: those of several indexes, chosen by its rule."""
+"""The stored packages as a tool sees them: those of several indexes, chosen by its rule.
+
+The tool is pip, uv or the like, and its `IndexRule` says which indexes it asks for a name. The node
+is dpip's local server, and the home is its data folder.
+"""
 
 from __future__ import annotations
 
@@ -36,14 +40,14 @@ class IndexOrder(NamedTuple):
 
     urls: tuple[str, ...]
     has_other_sources: bool = False
-    """Whether the node answers for the names with another source, whichever index is asked."""
+    """Whether the node answers for private, routed and followed names, whichever index is asked."""
     link_pages: tuple[str, ...] = ()
     """The pages of --find-links, whose files are added to those of the index."""
     has_only_links: bool = False
     """Whether no index is asked after all, as with --no-index."""
     rule: IndexRule = IndexRule()
     is_certain: bool = False
-    """Whether the tool keeps to this order. For a file of pip, `uv pip` has another one."""
+    """Whether the order is certain. It is not if either pip or `uv pip` may install the file."""
 
     def searching_all(self, names: Iterable[str]) -> IndexOrder:
         """Return this order, but with the supplemental indexes also asked for `names`."""
@@ -71,9 +75,8 @@ class OfferedPackages:
         rule = self.order.rule
         asked: dict[str, StoredIndex] = {}
         for url in rule.indexes_for(name, self.order.urls):
-            if rule.also_asks(url, name) or not any(
-                earlier.has_page(name) for earlier in asked.values()
-            ):
+            earlier_pages = (earlier.has_page(name) for earlier in asked.values())
+            if rule.also_asks(url, name) or not any(earlier_pages):
                 asked[url] = self.stored.answering(url, name)
         return asked
 
@@ -93,15 +96,16 @@ class OfferedPackages:
         return next(iter(facts.values()), not_stored(name))
 
     def project(self, key: str) -> ProjectPage | UnavailableFact:
-        """Return a project with the files that are stored."""
+        """Return a project with its stored files. `key` is its name, and perhaps its one index."""
         name, source = split_page_key(key)
         pinned = self.pinned_hashes.get(name, frozenset())
         if source:
             return self.stored.answering(self.stored.index_at(source), name).project(name, pinned)
         by_url = self.stored.urls
         from_indexes: ProjectPage | UnavailableFact = not_stored(name)
+        # The files of snapshots count even with --no-index, and are found on the indexes' pages.
         if not self.order.has_only_links or by_url.in_snapshots(name):
-            # Here it costs nothing to look at the supplemental indexes too. They are tried last.
+            # Stored pages take no request, so the supplemental indexes are read too, as the last.
             order = self.order.searching_all([name] if self.order.rule.supplemental else [])
             offered = OfferedPackages(self.stored, order)
             from_indexes = offered._merged(name, lambda index: index.project(name, pinned))

@@ -1,5 +1,10 @@
 """All stored indexes of a home, and which of them answers for a URL or a file.
 
+The home is dpip's data folder, and the node is its local server. The node fills its own index from
+its upstream, such as PyPI or a mirror. The node's relay passes on the requests for other indexes,
+which are then "relayed", and stores their pages apart. A task is a project on one Python and
+platform.
+
 The pages of one URL may be stored under several keys of the catalog: the URL itself, the URL
 without verified TLS, and the node's own index.
 """
@@ -115,7 +120,7 @@ class StoredPackages:
         indexes = [self._index_with_key(url)]
         if not self.urls.needs_certificate(url):
             indexes.append(self._index_with_key(url + UNVERIFIED))
-        # Pages of upstream are there if they came with the node's own credentials.
+        # Pages of upstream are in the node's own index if they came with the node's credentials.
         return [*indexes, self.own] if url in self.upstream else indexes
 
     def answering(self, url: str, name: str) -> StoredIndex:
@@ -142,7 +147,8 @@ class StoredPackages:
             record = index.page_record(name)
             # The node's own index may still have the page of an earlier upstream.
             if record and (url == NODE_INDEX or record.is_from(url)):
-                ranks[index] = not record.absent, record.confirmed_at
+                has_project = not record.absent
+                ranks[index] = (has_project, record.confirmed_at)
         return max(ranks, key=ranks.__getitem__, default=indexes[0])
 
     def index_at(self, url: str) -> str:
@@ -164,6 +170,7 @@ class StoredPackages:
         if self.urls.is_responsible_for(file):
             return self.urls
         if file.url.startswith(_STORED_FILES):
+            # The file was read from a stored page, so its `index` is already a key of the catalog.
             return self._index_with_key(file.index)
         name = project_from_filename(file.filename) or ""
         if self.own.has_other_source(name) and self.own.record(file):
@@ -218,13 +225,15 @@ def offline_packages(
         catalog = databases.catalog
         known = {key.removesuffix(UNVERIFIED) for key in catalog.indexes()}
         if settings.index_url and not is_public_index(settings.index_url):
-            # Pages of PyPI from before that setting do not count: the node's own index answers.
+            # With a mirror as `index_url`, the node's own index answers for PyPI. So pages of PyPI
+            # that were stored before the setting was made do not count.
             known = {url for url in known if not is_public_index(url)}
         upstream = _urls_of_upstream(settings, catalog)
         configured = _configured_indexes(tasks)
 
         def is_own(url: str) -> bool:
-            # A lock file may be from a time when the node had another port.
+            # A local URL that no task configures is taken for the node's: a lock file may name the
+            # node under a port that it had earlier.
             was_node = is_loopback(origin_of(url).host) and url not in configured
             return url not in known and (url in upstream or was_node)
 
@@ -262,11 +271,12 @@ def team_snapshots(settings: Settings) -> list[str]:
 
 def _urls_of_upstream(settings: Settings, catalog: Catalog) -> set[str | None]:
     """Return the indexes for which a node answers with the pages of upstream."""
-    # As the node does, this ignores the variables of the command.
+    # The index in pip's settings, as the node sees it: without this command's own variables.
     mirror = pip_index(settings.url, user_environment(os.environ))
     records = (catalog.page_record(name) for name, *_ in catalog.page_names()[:_SAMPLED_PAGES])
     urls = [settings.index_url or mirror, *(record.origin for record in records if record)]
-    # A mirror stands in for the public index only if dpip has been told so, and not just pip.
+    # The node also answers for PyPI, unless a mirror is named only in pip's settings: dpip's own
+    # name no index, and `dpip setup`, which fixes the port, has not run.
     if (
         settings.index_url
         or settings.followed_indexes
@@ -291,11 +301,12 @@ def relayed_indexes(
     index that cannot be relayed.
     """
     roots = (index_root(url) for task in tasks for url in task.index_urls() - {NODE_INDEX})
-    find_own = own_urls(settings).find
-    others = (url for url in roots if url and (url in upstream or not find_own(url)))
+    find_node_url = own_urls(settings).find
+    others = (url for url in roots if url and (url in upstream or not find_node_url(url)))
     relayed = sorted({url for url in others if not is_own(url)})
-    if not (settings.cache_extra_indexes or _is_offline(settings)):
-        if direct := [url for url in relayed if not (url in upstream or is_public_index(url))]:
+    if not settings.cache_extra_indexes and not _is_offline(settings):
+        direct = [url for url in relayed if url not in upstream and not is_public_index(url)]
+        if direct:
             raise UsageError(
                 f"the packages of {direct[0]} cannot be kept, because `cache_extra_indexes` is off",
                 hint="run `dpip config unset cache_extra_indexes`",

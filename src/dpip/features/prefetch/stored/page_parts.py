@@ -12,7 +12,7 @@ if TYPE_CHECKING:
 
 
 def part_of_project(catalog: Catalog, name: str, choose: ChooseFiles) -> Project | None:
-    """Return `Catalog.project` with the chosen files and few others."""
+    """Return a stored page with at least the files that `choose` selects; it may have more."""
     if part := part_of_project_in(catalog.page_value(name), name, choose):
         return catalog.with_known_facts(part)
     # The page is missing, only in memory, or damaged. `Catalog.project` handles all three.
@@ -21,6 +21,7 @@ def part_of_project(catalog: Catalog, name: str, choose: ChooseFiles) -> Project
 
 def links_to_ipfs(catalog: Catalog, name: str) -> bool:
     """Return whether a snapshot or a followed index has added a file to a stored page."""
+    # A search of the undecoded page rules out most pages.
     if not has_text(catalog.page_value(name), b"ipfs:"):
         return False
     return any(url.startswith("ipfs://") for url in catalog.file_urls(name).values())

@@ -3,6 +3,9 @@
 A commit is stored as one archive (`client/git/archives.py`). For a branch, a tag or only a URL, the
 host is asked which commit that is now, and a record of its answer is stored beside the archive
 (`client/git/records.py`).
+
+The store is in the home, dpip's data folder, and the node is dpip's local server. The store files
+these archives and records like packages, under a made-up name: `GitSource.project`.
 """
 
 from __future__ import annotations
@@ -47,15 +50,21 @@ _Result = TypeVar("_Result")
 
 
 class StoredRevision(NamedTuple):
-    """The commit of a git dependency, the `files` that it takes, and a repository that has it.
-
-    `is_earlier`: the host has not said which commit a branch or a tag has, so a record was used.
-    """
+    """The commit of a git dependency, as it is stored."""
 
     commit: str
     files: tuple[CandidateFile, ...]
+    """The archive of the commit, and for a branch or a tag also its record."""
     repository: Path
+    """A local git repository that has the commit."""
     is_earlier: bool = False
+    """Whether the commit of a branch or a tag is from a stored record, and not from the host."""
+
+
+class _Failure(NamedTuple):
+    """An error that `_cached` keeps in the place of a result."""
+
+    message: str
 
 
 class StoredRepositories(ExitStack):
@@ -75,9 +84,9 @@ class StoredRepositories(ExitStack):
         self._settings = settings
         self._snapshots = snapshots
         self._node = NodeRepositories(settings.home, link) if link else None
-        self._revisions: dict[str, StoredRevision | str] = {}
-        self._trees: dict[str, Path | str] = {}
-        self._indirect: dict[str, CandidateFile | str] = {}
+        self._revisions: dict[str, StoredRevision | _Failure] = {}
+        self._trees: dict[str, Path | _Failure] = {}
+        self._indirect: dict[str, CandidateFile | _Failure] = {}
 
     def revision(self, source: GitSource) -> StoredRevision:
         """Return the commit that a dependency names now."""
@@ -105,12 +114,15 @@ class StoredRepositories(ExitStack):
         return _cached(self._trees, revision.commit, write)
 
     def indirect_record(self, source: GitSource) -> CandidateFile:
-        """Return the record by which a command finds a dependency that its files do not show."""
+        """Return the record that tells an install of a repository which its files do not name.
+
+        One example is a repository that is required only in the metadata of a wheel.
+        """
 
         def record() -> CandidateFile:
             if self._node is None:
-                for file in self._files_in_home(source.indirect_project):
-                    return _as_planned_file(file)
+                if files := self._files_in_home(source.indirect_project):
+                    return _as_planned_file(files[0])
                 raise RepositoryUnusable("it is not stored as a dependency of this project")
             with self._node.temporary_folder() as folder:
                 path = folder / "record.zip"
@@ -126,7 +138,7 @@ class StoredRepositories(ExitStack):
     # Fetching, through the node
 
     def _fetch_commit(self, node: NodeRepositories, source: GitSource) -> StoredRevision:
-        """Return a commit from the node, which is given its archive if it lacks it."""
+        """Return a commit from the node. If that lacks it, get it from the host and store it."""
         with node.temporary_folder() as folder:
             try:
                 stored = node.find_valid(source)
@@ -144,7 +156,8 @@ class StoredRepositories(ExitStack):
                     source.commit, node.store(source.project, archive, is_public=is_public)
                 )
             else:
-                # It may be only on the team's server, even if it has been unpacked before.
+                # The archive may be only on the team's server. Downloading it makes this node store
+                # it; the copy that is written here is not needed.
                 with (folder / "archive.zip").open("wb") as file:
                     node.download(stored.archive, file)
         return StoredRevision(
@@ -164,7 +177,8 @@ class StoredRepositories(ExitStack):
                     max_bytes=self._settings.max_file_size,
                 )
             except RepositoryUnusable:
-                # A deleted branch or a refused password is an answer, which has to be passed on.
+                # Fall back on a stored record only if the host is out of reach. If it answers, as
+                # with a deleted branch or a refused password, the user has to see the error.
                 if node.find(source.project) and unreachable([source], os.environ):
                     return self._as_recorded(source, *node.find_ref(source))
                 raise
@@ -207,10 +221,11 @@ class StoredRepositories(ExitStack):
 
     def _stored_ref(self, source: GitSource) -> StoredRevision:
         """Return the commit that the best record in the home has for a branch or a tag."""
-        for file in self._files_in_home(source.project):
-            with self._opened(file) as record:
-                return self._as_recorded(source, file, read_ref(record, source))
-        raise RepositoryUnusable(f"no commit is stored for {source.ref}")
+        files = self._files_in_home(source.project)
+        if not files:
+            raise RepositoryUnusable(f"no commit is stored for {source.ref}")
+        with self._opened(files[0]) as record:
+            return self._as_recorded(source, files[0], read_ref(record, source))
 
     def _files_in_home(self, project: str) -> list[StoredFile]:
         """Return the stored archives or records of a repository, the best first."""
@@ -238,15 +253,18 @@ class StoredRepositories(ExitStack):
         return Path(self.enter_context(temporary)).resolve()
 
 
-def _cached(results: dict[str, _Result | str], key: str, make: Callable[[], _Result]) -> _Result:
-    """Return a cached result. An error is cached too, as its message: plans are made repeatedly."""
+def _cached(
+    results: dict[str, _Result | _Failure], key: str, make: Callable[[], _Result]
+) -> _Result:
+    """Call `make` once for a key. A failure is kept too, or each new plan would try it again."""
     if key not in results:
         try:
             results[key] = make()
         except DpipError as error:
-            results[key] = error.message
-    if isinstance(result := results[key], str):
-        raise RepositoryUnusable(result)
+            results[key] = _Failure(error.message)
+    result = results[key]
+    if isinstance(result, _Failure):
+        raise RepositoryUnusable(result.message)
     return result
 
 
