@@ -13,4 +13,17 @@ the home as an index, and `platforms.py` knows which wheels the versions of a sy
 
 No step runs a project's code. What only a real run can show comes from `running/`, for `--build`
 and `-- COMMAND`. It leaves a `Recording` (`recordings.py`), which the next plan includes.
+
+The terms of this package:
+
+    task       one file of a project, with one Python on one platform
+    plan       the files that the install of a task needs
+    concern    a reason why that install may fail without a network
+    problem    a concern that something is known to be lacking
+    doubt      any other concern: the install may need more than the plan has
+    trial      the install of a copy of the project by `--build`, with and without the network
+    recording  the stored list of what a trial, or a `-- COMMAND`, has fetched
+    additions  what the commands in one folder have fetched; they count as a project of their own
+    guess      a Python that is fetched for too, although the project's tool would take another
+    home       dpip's data directory, unless it says "the user's home"
 """

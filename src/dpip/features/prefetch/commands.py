@@ -3,6 +3,9 @@
 Exit code 1 means that something is missing for a project, or that this is unknown. The examples and
 fixtures below a project do not count for that (`reading/scope.py`), and neither do the Pythons that
 are only guesses (`reading/python_candidates.py`).
+
+A *task* is one file with one Python on one platform, and its *plan* lists the files that it needs.
+A *trial* is the real install of a copy by `--build`. The package's `__init__.py` has all terms.
 """
 
 from __future__ import annotations
@@ -121,7 +124,8 @@ def run(args: argparse.Namespace) -> int:
         args.places,
         args.python,
         args.platform,
-        # With a tag, --check answers for that very system.
+        # Fetching covers all versions of a platform. --check answers only for the version in a tag
+        # such as manylinux_2_28_x86_64.
         all_versions=bool(args.platform) and not args.check,
         requirements=args.requirements,
         selection=selection_of(args),
@@ -139,10 +143,10 @@ def run(args: argparse.Namespace) -> int:
         local_results = _check(tasks, config, args)
         results, notes = _with_team_snapshots(local_results, config, args)
     else:
-        to_try = [task for task in tasks if args.build and not task.machines.is_guess]
+        to_try = [task for task in tasks if not task.machines.is_guess] if args.build else []
         fetched, results = _prefetch(tasks, to_try, config, args)
         notes = []
-    # The settings of tox in an example are of no more interest than the example.
+    # Files such as tox.ini are not mentioned if they belong to an example below the project.
     incidental_folders = {task.project.folder for task in tasks if task.is_incidental}
     own_files = [file for file in read.unread if file.path.parent not in incidental_folders]
     left_out = unread.mention(own_files, args.places, is_brief=not args.verbose)
@@ -163,7 +167,8 @@ def _deciding_exit_code(results: Sequence[TaskResult]) -> list[TaskResult]:
 def _tasks_worth_a_trial(results: Sequence[TaskResult]) -> list[InstallTask]:
     """Return the user's tasks that are not stored, but may be after a trial install.
 
-    If another Python of this machine has the wheels, a trial would compile them needlessly.
+    A task is left out if the lock file has wheels for another installed Python: the user should
+    take that one, and not compile the packages in a trial.
     """
     tasks = []
     for result in _deciding_exit_code(results):
@@ -175,7 +180,7 @@ def _tasks_worth_a_trial(results: Sequence[TaskResult]) -> list[InstallTask]:
 
 
 def _offer_trial(results: Sequence[TaskResult], args: argparse.Namespace) -> list[InstallTask]:
-    """Return the tasks of which a person at a terminal wants a trial install."""
+    """Ask a person at a terminal whether to try the install; return the tasks to try, if any."""
     tasks = _tasks_worth_a_trial(results)
     if not tasks or args.check or args.json or args.build:
         return []
@@ -242,7 +247,7 @@ def _prefetch(
     config: Settings,
     args: argparse.Namespace,
 ) -> tuple[FetchedPlans, list[TaskResult]]:
-    """Try to install `to_try`, then fetch what all tasks need. The results are as of --check."""
+    """Run the trials of `to_try`, fetch what all tasks need, and then check them like --check."""
     _warn_if_only_here(config)
     if NodeLink(config).ask(lambda node: queries.is_offline(node.url)):
         command = "dpip config unset offline" if config.offline else "dpip node stop"
@@ -283,8 +288,9 @@ def _fetch_and_check(
     results = []
     for result, plan in zip(_check(tasks, config, args), fetched.plans, strict=True):
         task, verdict = result.task, result.verdict
-        # The reason why a download has failed tells more than "is not stored". And after such a
-        # failure, an older page or release may make the project seem stored, though unprotected.
+        # The problems of fetching replace those of the check. They say why a download has failed.
+        # And the check may find no problem at all, if the cache happens to have an older release,
+        # which nothing protects from removal.
         if fetch_problems := verdict_on(plan, InstallFrom.THIS_HOME).problems:
             verdict = Verdict(fetch_problems, verdict.doubts)
         if task.project in tried and not task.machines.is_guess:
@@ -305,15 +311,17 @@ def _run_trials(
     """Record a trial install of each project; return what was fetched beforehand."""
     # A file that has tasks for both pip and uv needs only one trial.
     tasks = [task for task in tasks if task.needs.installer is not Installer.UV_PIP_TOO]
-    # An earlier trial would hide which builds are in question.
-    tasks = [replace(task, recordings=()) for task in tasks if not task.project.is_additions]
+    # Recorded commands have no project that could be installed.
+    tasks = [task for task in tasks if not task.project.is_additions]
+    # A trial notes which builds its plan has doubts about. An earlier trial would end those doubts.
+    tasks = [replace(task, recordings=()) for task in tasks]
     fetched = fetch(tasks, config, claim, quiet=quiet, for_this_home=True)
-    # The tools run in other folders.
+    # The tools run in other folders, where a relative path would lead to another home.
     os.environ["DPIP_HOME"] = str(config.home.absolute())
     node, pythons = HomeNode(config, ensure_current(config)), Pythons(os.environ)
     for task, plan in zip(tasks, fetched.plans, strict=True):
         if plan.needs_login:
-            continue
+            continue  # The tool could build a stranger's package in place of a private one.
         if not quiet:
             doing = f"installing a copy of {task.project} with Python {task.python}"
             sys.stderr.write(f"dpip: {printable(doing)}\n")
@@ -324,7 +332,7 @@ def _run_trials(
         ):
             recording = trial.run()
         folder = working_directory(task.project.path)
-        # Saved at once, because the next step needs the network again, and may fail.
+        # Saved twice, because `with_rejected_releases` needs the network again, and may fail.
         save_recording(config.home, folder, recording)
         save_recording(config.home, folder, trial.with_rejected_releases(recording, quiet=quiet))
     return fetched
@@ -334,6 +342,7 @@ def _with_trial_failure(verdict: Verdict, task: InstallTask) -> Verdict:
     """Add a problem if a trial has just failed offline. Later runs show it only as a doubt."""
     for recording in task.recordings:
         trial = recording.trial
+        # A trial has a `command` only if that has succeeded with the network.
         if trial and trial.command and trial.failure:
             return Verdict(problems=(missing(trial.failure), *verdict.problems))
     return verdict
@@ -377,7 +386,7 @@ def _forget(request: PrefetchRequest, config: Settings, *, as_json: bool) -> int
 
 
 def _warn_if_only_here(config: Settings) -> None:
-    """Warn if the other servers of a team will not get, or not protect, what is fetched."""
+    """Warn if the other servers of a team will not get what is fetched, or may remove it."""
     if (home := Home(config.home)).is_secondary:
         sys.stderr.write(
             f"warning: {home.primary()} is the primary, so what is fetched here is temporary, and"

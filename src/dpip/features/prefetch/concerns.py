@@ -1,9 +1,12 @@
 """Why an install may fail without a network. Each step adds what it finds; `verdict.py` weighs it.
 
-No step raises an error for a single package or line, because the others are still worth fetching.
+Such a reason is a *concern*. It is a *problem* if something is known to be lacking, and otherwise
+a *doubt*. For a single package or line, the steps of `dpip prefetch` add a concern instead of
+raising an error, because the others are still worth fetching.
 
 Do not add doubts that predict what a tool will do. That list can never be finished, and only a
-trial install says that a project installs offline (docs/design.md#stored-results).
+*trial*, the real install by `--build`, says that a project installs offline
+(docs/design.md#stored-results).
 """
 
 from __future__ import annotations
@@ -27,7 +30,10 @@ class ConcernKind(enum.Enum):
     UNSOLVED = enum.auto()
     """dpip cannot follow a requirement, or finds no solution. The project's own tool may."""
     LOGIN_NEEDED = enum.auto()
-    """An index may hide a package. A trial could build a stranger's in its place, so none runs."""
+    """An index may have a package that it shows only after a login.
+
+    No trial runs then, because it could build a stranger's package of the same name.
+    """
     HIDDEN_DEPENDENCIES = enum.auto()
     """A file has dependencies that only its tool can find, as when setup.py computes them."""
     UNBUILT = enum.auto()
@@ -49,9 +55,9 @@ class ConcernKind(enum.Enum):
     MAY_BE_BLOCKED = enum.auto()
     """A package has blocked releases, and only a build can tell its version."""
     WITHDRAWN = enum.auto()
-    """The closed machine may take a file that its index has yanked, deleted or never had.
+    """The offline machine may take a file that its index has yanked, deleted or never had.
 
-    A snapshot has no way to say that, so none is written.
+    A snapshot cannot mark a file as such, so no snapshot is written.
     """
     OTHER_MACHINES = enum.auto()
     """A lock file has a file for other machines than the target, which the index lacks."""

@@ -40,4 +40,5 @@ def selection_of(args: argparse.Namespace) -> PartSelection | None:
     lists = (args.group, args.no_group, args.extra, args.package)
     groups, no_groups, extras, packages = (tuple(sorted(set(names))) for names in lists)
     selection = PartSelection(args.no_dev, groups, no_groups, extras, packages)
-    return selection if any(selection) else None
+    has_any_option = any(selection)  # A `PartSelection` is a tuple of the options' values.
+    return selection if has_any_option else None

@@ -1,4 +1,4 @@
-"""The platforms that wheels are for: all versions of one system on one architecture. Pure.
+"""The platforms that wheels are for: all versions of one system on one architecture. No I/O.
 
 A release may have wheels for glibc 2.17, 2.28 and 2.34, or for macOS 11 and 14, and each machine
 takes the best one that it can run. The choice changes only at a version that some wheel names. So
@@ -44,7 +44,7 @@ _FIRST_MACOS_ON_ARM = (11, 0)
 
 
 def system_of(target: Target) -> PlatformTag:
-    """Return the system of a target, with its version and architecture."""
+    """Return a target's first manylinux, musllinux or macOS tag; without one, its first tag."""
     tags = (PlatformTag.parse(tag) for tag in target.tags.platforms)
     first = PlatformTag.parse(next(iter(target.tags.platforms), "any"))
     return next((tag for tag in tags if tag.system in _SYSTEMS), first)
@@ -72,8 +72,10 @@ def just_too_old(files: Iterable[CandidateFile], target: Target) -> Target | Non
     if needed <= _oldest_version(system_of(target)):
         return None
     major, minor = needed
-    # Since macOS 11, only the first number counts. Its predecessor was 10.16.
-    return with_version(target, (major, minor - 1) if minor else (major - 1, 16))
+    if minor:
+        return with_version(target, (major, minor - 1))
+    # Before macOS 11.0 came 10.16. From 11 on only the first number counts, so 16 serves there too.
+    return with_version(target, (major - 1, 16))
 
 
 def wheels_for_all_versions(files: Sequence[CandidateFile], target: Target) -> set[CandidateFile]:
@@ -89,9 +91,8 @@ def wheels_for_all_versions(files: Sequence[CandidateFile], target: Target) -> s
     # Newer pips prefer a tag such as linux_aarch64 to all manylinux tags. Older ones and uv do not.
     plain = [file for file in wheels if file.filename.endswith(f"-linux_{system.machine}.whl")]
     chosen.update(plain[:1])
-    versions = {needed_version(file.filename, target) for file in wheels} | {
-        _oldest_version(system)
-    }
+    versions = {needed_version(file.filename, target) for file in wheels}
+    versions.add(_oldest_version(system))
     for version in filter(None, versions):
         if system.machine == "arm64" and version < _FIRST_MACOS_ON_ARM:
             continue
@@ -197,7 +198,8 @@ def _usable_wheels(
     """Return all wheels that each platform can install, given the wheels that name each."""
     usable: dict[PlatformTag, list[_PlatformWheel]] = {}
     for platform in sorted(by_platform):
-        # A universal2 wheel counts for arm64. It does not show that x86_64 is covered too.
+        # A tag that another listed platform can run is no platform of its own. So a universal2
+        # wheel beside arm64 wheels counts for arm64, and does not suggest that x86_64 is covered.
         if any(other != platform and other.supports(platform) for other in by_platform):
             continue
         usable[platform] = []
@@ -245,11 +247,12 @@ def _describe_pythons(wheels: list[_PlatformWheel]) -> str | None:
     """Return "Python 3.12, 3.13" or "Python 3.9 or later"; None if the wheels name no version."""
 
     def numerically(python: str) -> tuple[int, str]:
-        return len(python), python
+        return len(python), python  # "3.9" comes before "3.10".
 
     exact = {python for wheel in wheels if not wheel.has_stable_abi for python in wheel.pythons}
     if exact:
         return f"Python {', '.join(sorted(exact, key=numerically))}"
+    # Only wheels with the stable ABI are left, each of which runs on its Python and all later ones.
     if lower_bounds := {python for wheel in wheels for python in wheel.pythons}:
         return f"Python {max(lower_bounds, key=numerically)} or later"
     return None
@@ -259,7 +262,8 @@ def _most_demanding_wheel(
     wheels: list[_PlatformWheel], portable: set[_Release]
 ) -> _PlatformWheel | None:
     """Return the wheel that decides the oldest version of a system on which all projects run."""
-    # By project, because an older release may be included for the older systems.
+    # Each project counts with its least demanding wheel, of whichever release: an older release may
+    # be included for the older systems.
     portable_projects = {release.project for release in portable}
     least_demanding: dict[str, _PlatformWheel] = {}
     for wheel in sorted(wheels, key=lambda wheel: (wheel.system_version, str(wheel.release))):

@@ -1,8 +1,10 @@
 """The record of what real runs have fetched: `dpip prefetch --build` and `-- COMMAND`.
 
-A `Recording` belongs to a folder, and is kept in `state.db`. It is a claim about the past, like a
-lock file: `planning/from_recordings.py` looks its files up again whenever it is used. A command may
-have secrets, so only a hash of it is stored (docs/design.md#recorded-commands).
+The run of `--build`, which installs a copy of a project with and without the network, is a *trial*.
+
+A `Recording` belongs to a folder, and is kept in `state.db`, whose code calls it an *addition*. Its
+files may be gone since, so `planning/from_recordings.py` looks them up whenever it is used. A
+command may have secrets, so only a hash of it is stored (docs/design.md#recorded-commands).
 """
 
 from __future__ import annotations
@@ -72,7 +74,10 @@ class RecordedFile(msgspec.Struct, frozen=True, omit_defaults=True):
         return None
 
     def by_hash(self) -> CandidateFile:
-        """Return the file as found by its hash. Its real URL may have a secret, or new content."""
+        """Return the file with a made-up URL, so that only its hash finds it.
+
+        The real URL is not recorded: it may have a secret, or lead to other content by now.
+        """
         url = f"http://node.invalid/{self.filename}"
         return CandidateFile(self.filename, url, self.kind, self.sha256)
 
@@ -93,7 +98,7 @@ class Trial(msgspec.Struct, frozen=True):
     project: str
     """The `LocalProject.identity`."""
     digest: str
-    """The `Needs.digest`. A trial says nothing about other files or settings."""
+    """The `Needs.digest` of the project's files and settings. The trial counts while that stays."""
     command: str = ""
     """The command that has succeeded with the network; empty if none has."""
     failure: str = ""
@@ -143,13 +148,13 @@ class Recording(msgspec.Struct, frozen=True):
         return [file for file in self.files if file.built_requires is not None]
 
     def after(self, earlier: Recording) -> Recording:
-        """Return this recording with what still counts of the last one of the same command.
+        """Return this recording, merged with an `earlier` one of the same command or trial.
 
-        A run fetches nothing that its environment has already. So it replaces only the releases of
-        those projects that it has fetched again.
+        A run fetches nothing that its environment has already. So the earlier files are kept,
+        except those of a package of which this run has fetched another release.
         """
         if self.trial and not self.trial.failure:
-            return self  # Its environment was empty.
+            return self  # A trial starts with an empty environment, so it has fetched everything.
         if self.trial and earlier.trial and self.trial.digest != earlier.trial.digest:
             return self  # The project has changed, and may no longer need the earlier files.
         names = {file.name for file in self.files}
@@ -163,9 +168,9 @@ class Recording(msgspec.Struct, frozen=True):
             if file.name not in names or (file.name, file.version, file.index) in releases:
                 kept.append(file)
         files, pythons = (*self.files, *kept), self.pythons
-        has_all_earlier_files = {file.filename for file in earlier.files} <= {
-            file.filename for file in files
-        }
+        # The earlier run's Pythons still count only if all that they need is still included.
+        merged_filenames = {file.filename for file in files}
+        has_all_earlier_files = all(file.filename in merged_filenames for file in earlier.files)
         if has_all_earlier_files and not earlier.has_failed and earlier.platform == self.platform:
             pythons = tuple(sorted({*pythons, *earlier.pythons}))
         return replace(self, files=files, pythons=pythons, covered=self.covered or earlier.covered)
@@ -177,7 +182,7 @@ def digest_of(strings: Iterable[str]) -> str:
 
 
 def load_recordings(home: Path) -> dict[Path, list[Recording]]:
-    """Return all recordings by their folders, which have no links in their paths."""
+    """Return all recordings, by the resolved path of their folder."""
     if not Home(home).has_state():
         return {}
     with Databases(home) as databases:
@@ -190,7 +195,10 @@ def load_recordings(home: Path) -> dict[Path, list[Recording]]:
 
 
 def save_recording(home: Path, folder: Path, recording: Recording) -> None:
-    """Store a recording in place of the last one, and protect its files from the size limit."""
+    """Store a recording, and protect its files from the cache's size limit.
+
+    An earlier recording of the same command or trial is merged into it (`Recording.after`).
+    """
     folder = folder.resolve()
     for earlier in load_recordings(home).get(folder, ()):
         if earlier.identity == recording.identity:

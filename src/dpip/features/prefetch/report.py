@@ -1,7 +1,10 @@
 """What `dpip prefetch` prints: the result for each file, as text or as JSON.
 
-Snapshots and wheelhouses use the same words, which state what is stored. Only a trial install lets
-dpip say that a project installs offline.
+Snapshots and wheelhouses use the same words, which state what is stored. Only a *trial*, the real
+install by `--build`, lets dpip say that a project installs offline.
+
+A *task* is one file with one Python on one platform, and its *plan* lists the files that it needs.
+The package's `__init__.py` defines the other terms: problem, doubt, guess and additions.
 """
 
 from __future__ import annotations
@@ -64,8 +67,13 @@ class BetterPython(NamedTuple):
 
 
 def better_python(results: Sequence[TaskResult]) -> BetterPython | None:
-    """Return the Python to advise for the results of one file and one Python, if any."""
+    """Return another Python for which the locked packages have wheels, if this one lacks some.
+
+    `results` are those of one file and one Python. An installed Python is preferred, and then the
+    nearest version.
+    """
     task = results[0].task
+    # These are the packages that have wheels only for certain versions of Python.
     limited_packages = [package for result in results for package in result.plan.wheel_pythons]
     lacking = _unique_strings(
         package.name for package in limited_packages if task.python not in package.pythons
@@ -114,6 +122,7 @@ def projects_as_json(results: Sequence[TaskResult]) -> Iterator[dict[str, Any]]:
             "incidental": all(result.task.is_incidental for result in decisive),
             "file_count": file_count(decisive),
             "pythons": sorted(stored_pythons, key=Version),
+            # For a Python that is in both lists, the later, decisive entry wins.
             "python_from": {
                 task.python: task.machines.python_from for task, _, _ in (*with_guesses, *decisive)
             },
@@ -158,7 +167,7 @@ def lines_for_files(results: Sequence[TaskResult]) -> Iterator[str]:
         if better := better_python(group):
             lines.insert(0, str(better))
         task, _, verdict = group[0]
-        # After a trial, the line names the command that has worked.
+        # Say that the result holds only for pip, unless the line names a trial's command anyway.
         names_pip = task.is_for_pip and worst(group) is Status.STORED and not verdict.proved_by
         if names_pip:
             lines[0] += "; uv, poetry and pdm need a lock file first"
@@ -185,7 +194,7 @@ def lines_for_guesses(results: Sequence[TaskResult]) -> Iterator[str]:
 
 
 def counts(results: Sequence[TaskResult], unreadable: int = 0) -> str:
-    """Return a line such as "3 projects: 2 stored, 1 unknown". `unreadable` counts paths."""
+    """Return a line such as "3 projects: 2 stored, 1 unknown; 1 file not read"."""
     folders = _by_folder(results).values()
     numbers = Counter(map(worst, folders))
     line = f"{counted(len(folders), 'project')}: "

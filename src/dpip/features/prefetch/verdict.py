@@ -1,4 +1,8 @@
-"""Step 4: whether all files of a plan are stored, and whether dpip doubts the plan. Pure."""
+"""Step 4: weighs the concerns of a plan, the list of files that an install needs. No I/O.
+
+A concern (`concerns.py`) is a *problem* if something is known to be lacking, and otherwise a
+*doubt*. A *trial* is the real install of a copy by `dpip prefetch --build`.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +62,11 @@ class Verdict:
 def verdict_on(
     plan: Plan, source: InstallFrom, *, brings_python: bool = False, is_for_pip: bool = False
 ) -> Verdict:
-    """Weigh the concerns of a plan that `fetching/` has returned."""
+    """Weigh the concerns of a plan that `fetching/` has returned, except those that do not apply.
+
+    `brings_python`: the Python travels with the files. `is_for_pip`: pip will install the project,
+    so it needs no lock file.
+    """
     ignored = set()
     if is_for_pip:
         ignored.add(ConcernKind.NO_LOCK)
@@ -70,17 +78,18 @@ def verdict_on(
     if source is InstallFrom.THIS_HOME:
         # These matter only for files that leave the home, and so lose its pages and rules.
         ignored |= {ConcernKind.WITHDRAWN, ConcernKind.OTHER_MACHINES, ConcernKind.MAY_BE_BLOCKED}
-        # The files of the trial are still stored.
+        # A newer release does not stop an offline install: the trial's files are still stored.
         ignored.add(ConcernKind.OUTDATED_TRIAL)
     if source is InstallFrom.THIS_HOME and plan.proved_by:
-        # Locking takes pages and metadata. The home has them now, but a snapshot has only files.
+        # A tool that locks first needs index pages and metadata. The trial has shown that the home
+        # has them. A snapshot has only files.
         ignored |= {ConcernKind.NO_LOCK, ConcernKind.OUTDATED_LOCK}
     if any(concern.kind is ConcernKind.HIDDEN_DEPENDENCIES for concern in plan.concerns):
-        # Both concerns have the same advice.
+        # That concern already advises making a lock file.
         ignored.add(ConcernKind.NO_LOCK)
 
     concerns = [concern for concern in plan.concerns if concern.kind not in ignored]
-    # A trial has used the home's pages and files, so it says nothing about a snapshot.
+    # A trial is proof only until there is a newer release, and only for the home that it has used.
     is_current = all(concern.kind is not ConcernKind.OUTDATED_TRIAL for concern in plan.concerns)
     if not concerns and source is InstallFrom.THIS_HOME and is_current:
         return Verdict(proved_by=plan.proved_by)

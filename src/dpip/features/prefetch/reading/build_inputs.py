@@ -1,8 +1,9 @@
 """Finds the files from which a build may compute the dependencies of a local project.
 
-A trial install counts only until one of them changes. Without running the build, dpip cannot know
-what it opens. But code has to name a file in order to read or import it, so this takes the files
-whose names occur in the build's own files. One too many costs only another trial.
+A trial install (`dpip prefetch --build`) counts only until one of them changes. Without running the
+build, dpip cannot know what it opens. But code has to name a file in order to read or import it, so
+this takes the files whose names occur in the build's own files. A false match is cheap: at worst,
+the trial has to be repeated.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ _PROSE_SUFFIXES = frozenset({".md", ".rst"})
 def build_inputs(folder: Path) -> list[Path]:
     """Return the files in and below a project's folder that its build files name."""
     build_files = [folder / name for name in BUILD_FILES]
-    # A module beside setup.py may do the reading for it.
+    # setup.py may import a module beside it, which names further files. So that is searched too.
     build_files += [
         path for path in _named_in(build_files, folder) if path == folder / f"{path.stem}.py"
     ]
@@ -74,6 +75,7 @@ def _files_named_by(top: Path, words: set[str]) -> Iterator[Path]:
 def _is_named(path: Path, words: set[str], *, is_in_named_folder: bool) -> bool:
     """Return whether a build with these `words` in its code may read a file."""
     if path.suffix in _REQUIREMENTS_SUFFIXES:
+        # The build may read all files of a folder such as requirements/, or add the suffix itself.
         return is_in_named_folder or path.name in words or path.stem in words
     if path.suffix == ".py":
         return path.stem in words or path.stem == "__init__"

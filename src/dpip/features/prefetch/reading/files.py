@@ -55,7 +55,10 @@ class RemoteIncludes:
 
 
 def files_of(project: LocalProject, remote: RemoteIncludes) -> ProjectFiles:
-    """Return the reader for the files of a project."""
+    """Return the reader for a project's files, which must be in its repository or workspace.
+
+    A value of `--with` has no such limit. Its reader presents the value as a file with one line.
+    """
     if project.requirement:
         return ProjectFiles(read_other=partial(_requirement_as_file, project, project.requirement))
     inside = repository_of(project.folder, _limit_without_repository(project))
@@ -67,12 +70,17 @@ def files_of(project: LocalProject, remote: RemoteIncludes) -> ProjectFiles:
 
 
 def _limit_without_repository(project: LocalProject) -> Path:
-    """Return the folder in which includes must stay. The user's home is no project."""
+    """Return the folder in which included files must be, for a project outside any repository.
+
+    That is the searched folder, or without one the file's own. A searched folder that contains the
+    user's home would expose all private files, so a narrower one is taken in its place.
+    """
     home, folder = Path.home().resolve(), project.folder.resolve()
     if project.place is None:
         return project.folder
     if not home.is_relative_to(project.place.resolve()):
         return project.place
+    # The files in requirements/ belong to the project above that folder.
     if folder.name.lower() == "requirements" and not home.is_relative_to(folder.parent):
         return folder.parent
     return folder
@@ -88,7 +96,11 @@ def _read_if_named(project: LocalProject, remote: RemoteIncludes, url: str) -> b
 
 
 def _requirement_as_file(project: LocalProject, requirement: str, location: str) -> bytes:
-    """Return the value of `--with` as a file. A local project may name other, missing files."""
+    """Return the value of `--with` as the contents of the made-up file `project.path`.
+
+    The reader calls this for every location that is no regular file. If the value names a local
+    project, that may be a file which this project lacks, and then UsageError is raised.
+    """
     if Path(location).name != project.path.name:
         raise UsageError(f"cannot read {location}")
     return requirement.encode()

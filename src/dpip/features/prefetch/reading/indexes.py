@@ -1,4 +1,8 @@
-"""Which indexes a task asks: those of its tool. A file of pip may also be installed by `uv pip`."""
+"""Adds to the `Needs` of a file the indexes that its tool asks, and their credentials.
+
+A *file of pip*, such as requirements.txt, belongs to no tool like uv or poetry. pip or `uv pip` may
+install it, so the indexes of both count. `NamedIndex` explains default, explicit and flat indexes.
+"""
 
 from __future__ import annotations
 
@@ -42,11 +46,13 @@ def with_indexes(needs: Needs, project: UserProject) -> Needs:
     added += map(_without_unread_login, link_pages)
 
     def completed(indexes: Indexes) -> Indexes:
+        """Replace the explicit indexes by those that packages use, and add the link pages."""
         used = (index for index in indexes.declared if index.is_default or not index.is_explicit)
         return indexes._replace(declared=(*used, *added), no_index=settings.no_index)
 
     configured = configured_indexes(project.path.absolute().parent, os.environ)
-    # Scripts and members declare indexes of their own, which only their sources name.
+    # Logins are looked up for every index that is declared anywhere. That includes those which a
+    # script or a member declares for its own sources, and which `project.indexes` lacks.
     policies = (split_policy(url) for part in parts for url in part.credentials)
     of_sources = [NamedIndex(url, authenticate=policy) for url, policy in policies]
     declared = (*of_sources, *configured, *project.indexes.declared, *added, *link_pages)
@@ -68,6 +74,7 @@ def has_indexes_of_pip(project: UserProject) -> bool:
     settings = load_settings()
 
     def answering(url: str) -> str | None:
+        """Return the index that in the end answers the requests to a URL."""
         if _stands_for_pypi(url):
             return index_root(settings.index_url or public)
         return index_root(url)
@@ -84,10 +91,11 @@ def _public_index() -> str:
 
 
 def is_link_page(url: str) -> bool:
-    """Return whether a page of --find-links is taken into account.
+    """Return whether a value of --find-links is a web page that is taken into account.
 
-    The node keeps no page whose URL has a query. A URL with a variable counts all the same: the
-    page may have private names, so the lack of its login must stop the project.
+    A URL with a query is not, because the node keeps no such page. But a URL with an unexpanded
+    `${VARIABLE}` always is. Its page may list private packages, so the lack of its login must stop
+    the project, rather than let dpip look for those names elsewhere.
     """
     return bool(index_root(url)) and ("${" in url or "?" not in url)
 
@@ -113,7 +121,7 @@ def _for_file_of_pip(needs: Needs, project: UserProject, of_pip: Indexes) -> Nee
     uv_extras = [
         index for index in of_uv if not index.is_default and index_root(index.url) != of_pip.default
     ]
-    *pip_extras, pip_default = of_pip.asked
+    *pip_extras, pip_default = of_pip.asked  # pip's default index is always the last.
 
     replacing_pypi = []
     if is_public_index(pip_default.url):
@@ -123,17 +131,20 @@ def _for_file_of_pip(needs: Needs, project: UserProject, of_pip: Indexes) -> Nee
     else:
         last = [*(index._replace(is_default=False) for index in uv_defaults), pip_default]
 
+    # In `of_pip`, "explicit" marks an index that a later --index-url turns off. uv still asks it.
     ignored_by_pip = [
         index._replace(is_explicit=False) for index in of_pip.declared if index.is_explicit
     ]
-    # pip's extra indexes are in reverse. uv asks its own first, and then those of the file.
+    # `of_pip` lists the extra indexes last to first. uv asks them in the order in which they are
+    # written: those of its own settings first, and then those of the file.
     in_files = [index for index in reversed(pip_extras) if index.file]
     elsewhere = [index for index in reversed(pip_extras) if not index.file]
     strategy = uv.strategy_of(settings)
     in_order_of_uv = (*uv_extras, *ignored_by_pip, *in_files, *elsewhere, *last)
     for_uv_pip = Indexes(in_order_of_uv, strategy or "first-index")
 
-    if strategy or replacing_pypi or not all(is_public_index(index.url) for index in uv_extras):
+    has_own_extra = not all(is_public_index(index.url) for index in uv_extras)
+    if strategy or replacing_pypi or has_own_extra:
         return replace(needs, indexes=for_uv_pip, installer=Installer.UV_PIP)
     return replace(
         needs,

@@ -1,4 +1,7 @@
-"""Reads what a lock file needs, and whether it is up to date."""
+"""Reads the `Needs` of a lock file, and whether it is up to date.
+
+What may make the install fail offline becomes a `Concern` (`prefetch/concerns.py`).
+"""
 
 from __future__ import annotations
 
@@ -34,14 +37,16 @@ def needs_of_lock(local: LocalProject, project: UserProject, lock: Lock, target:
     if mismatch := why_not_for(path, target):
         reason, remedy = mismatch
         concern = missing(reason, remedy)
-        # The folders keep the members of its workspace from being resolved by themselves.
+        # No package is fetched. But the lock's folders are kept: without them, `tasks.py` would
+        # take the members of its workspace for projects that have no lock file.
         return with_indexes(Needs(Lock((), lock.folders), concerns=(concern,)), project)
 
     # The tool compares the whole lock file with the project, whichever part it installs.
     outdated = list(why_outdated(project, lock, target))
-    lock = project.chosen_lock or lock
+    lock = project.chosen_lock or lock  # From here on, only the part that the user has selected.
     concerns = [
-        unbuilt(f"the build of {name} may fetch more", name, name) for name in lock.source_archives
+        unbuilt(f"the build of {name} may fetch more", package=name, source=name)
+        for name in lock.source_archives
     ]
     concerns += (
         Concern(ConcernKind.OUTDATED_LOCK, reason, advice_to_lock(path)) for reason in outdated
@@ -58,7 +63,8 @@ def needs_of_lock(local: LocalProject, project: UserProject, lock: Lock, target:
         command = local.build_command([minor_version(target.python)])
         concerns.append(uncertain(reason, f"run `{command}`, which runs its code"))
 
-    # uv builds a project that it does not install, if only that shows whether the lock is current.
+    # Unselected members are not built, unless a build computes the dependencies of some member. uv
+    # then builds even a member that it does not install, to see whether the lock file is current.
     not_built = set(lock.virtual)
     if not with_computed_dependencies:
         not_built.update(lock.unselected)
@@ -67,7 +73,7 @@ def needs_of_lock(local: LocalProject, project: UserProject, lock: Lock, target:
     if built or lock.source_archives:
         concerns += concerns_of_builds
     for folder in filterfalse(os.path.isdir, built):
-        # As in an early layer of an image, which has only the files of the workspace's root.
+        # This happens in an early layer of a Docker image, which has only the workspace's root.
         reason = f"the folder {folder} is missing, so its build requirements are unknown"
         concerns.append(uncertain(reason, "restore it, unless your install leaves it out"))
     if project.tool.lock_omits_project and project.is_package:

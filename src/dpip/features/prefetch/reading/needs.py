@@ -1,4 +1,11 @@
-"""What a project needs, as its files and the settings of its tool say. Values only."""
+"""The values that reading yields: what a project needs, as its files and its tool's settings say.
+
+An `InstallTask` joins a `LocalProject`, the `Machines` to install it on, and its `Needs`.
+
+A *trial* is the real install of a copy by `--build`. A *recording* is the stored list of what a
+trial, or `dpip prefetch -- COMMAND`, has fetched. The recorded commands of one folder count as a
+project of their own, the *additions*. A *concern* is a reason why an install may fail offline.
+"""
 
 from __future__ import annotations
 
@@ -83,6 +90,7 @@ class LocalProject:
 
     def forget_command(self) -> str:
         """Return the command line that drops the project's recordings, and not its neighbours'."""
+        # A value of --with that has a secret must not be printed, so it gets the general command.
         if self.requirement and hide_secrets(self.requirement) == self.requirement:
             return f"dpip prefetch --forget --with {shlex.quote(self.requirement)}"
         if self.requirement or self.path == Path():
@@ -123,7 +131,10 @@ class Requirements:
     """The requirements on URLs whose marker does not apply."""
     extras: tuple[str, ...] = ()
     universal: str | None = None
-    """The `requires-python` of a project whose tool resolves for all platforms and versions."""
+    """The `requires-python`, if the project's tool resolves for all platforms and versions.
+
+    It is "" if such a project allows any Python, and None if the tool resolves for one target.
+    """
     limits_of_uv_pip: tuple[Requirement, ...] = ()
     """The constraints and overrides that would apply if `uv pip` installed a file of pip."""
     older_choices_of_uv_pip: tuple[str, ...] = ()
@@ -143,7 +154,7 @@ class LocalBuild(NamedTuple):
 
 
 class Installer(enum.Enum):
-    """The command for which a file is planned. `indexes.py` decides that, and nothing else does."""
+    """The command for which a file is planned. `indexes.py` chooses between pip and `uv pip`."""
 
     PROJECT_TOOL = enum.auto()
     """`uv sync`, or the like of poetry, pdm or pipenv."""
@@ -212,7 +223,7 @@ class Needs:
     included_files: tuple[Path, ...] = field(default=(), repr=False)
     """The requirements files that were read."""
     shown_repositories: tuple[GitSource, ...] = field(default=(), repr=False)
-    """The git dependencies that a command finds in the files that it names."""
+    """The git dependencies that dpip sees in the files when it wraps an install command."""
     remote_hosts: frozenset[str] = frozenset()
     """The hosts of the requirements files that are included by URL."""
     has_computed_dependencies: bool = False
@@ -287,7 +298,8 @@ class InstallTask:
     def locked_folders(self) -> set[Path]:
         """The folders of the projects whose dependencies are in the task's lock file."""
         path, names = self.project.path, list(self.needs.lock.folders)
-        # Unlike pylock.docs.toml, a plain pylock.toml is that of the project beside it.
+        # Some lock files cover the project beside them without listing it: those of poetry and pdm,
+        # and a plain pylock.toml, unlike one such as pylock.docs.toml.
         if path.name == PIP.lock_name or (is_lock(path.name) and tool_of(path).lock_omits_project):
             names.append(".")
         return {(path.parent / name).resolve() for name in names}

@@ -1,4 +1,9 @@
-"""Reads what one file of a project needs in one environment."""
+"""Reads the `Needs` of one file of a project, for one Python on one platform.
+
+What may make the install fail offline becomes a `Concern`; one that is not certain is a *doubt*.
+The needs also get a `digest` of all files and settings that decide the install. A *trial*, the real
+install by `--build`, counts only while that digest stays the same.
+"""
 
 from __future__ import annotations
 
@@ -44,7 +49,7 @@ if TYPE_CHECKING:
     from dpip.resolver.markers.environment import Target
 
 MAX_DIGESTED = 50
-"""Number of files of one kind that count for `Needs.digest` without being named anywhere."""
+"""Number of files that `_texts_beside` takes for each pattern in each folder."""
 _CUTOFF = re.compile(r"(?i)exclude.newer|uploaded.prior.to|min.release.age|cool.down.period")
 """The names that the tools have for a limit on upload times, as settings and as variables."""
 
@@ -56,7 +61,8 @@ def needs_of(project: LocalProject, target: Target, remote: RemoteIncludes) -> N
     """
     path, files = project.path, files_of(project, remote)
     try:
-        # Many steps look up settings in these files, and must not follow a link out of a clone.
+        # Both calls raise if a settings file is a link out of the project's repository. They come
+        # first, because later steps open those files without such a check.
         projects.read(path, files).check_links()
         files.check_uv_settings(project.folder)
     except DpipError as error:
@@ -77,7 +83,7 @@ def needs_of(project: LocalProject, target: Target, remote: RemoteIncludes) -> N
 
     remote_texts = files.remote_texts | pip_files.remote_texts
     concerns = [*needs.concerns, *map(_doubt_about_remote_file, remote_texts)]
-    if not parsed.tool.project_file:
+    if not parsed.tool.project_file:  # A file of pip. For the others, `with_settings` does this.
         concerns += (
             _doubt_about_ignored_setting(name, needs.installer) for name in parsed.ignored_settings
         )
@@ -99,7 +105,7 @@ def needs_of(project: LocalProject, target: Target, remote: RemoteIncludes) -> N
 
 
 def _texts_read_by_builds(project: LocalProject, needs: Needs) -> Iterator[str]:
-    """Yield the files, or their hashes, that dpip does not read, but a tool or a build may."""
+    """Yield, for the digest, the texts or hashes of further files that a tool or build may read."""
     yield from _texts_beside([project.folder, *(build.folder for build in needs.builds)])
     is_hidden = needs.has_concern(ConcernKind.HIDDEN_DEPENDENCIES)
     for build in needs.builds:
@@ -110,7 +116,10 @@ def _texts_read_by_builds(project: LocalProject, needs: Needs) -> Iterator[str]:
 def _settings_for_digest(
     project: LocalProject, parsed: UserProject, needs: Needs, of_pip: Iterable[PipSetting]
 ) -> list[str]:
-    """Return the settings that decide an install. Stored trials depend on this exact text."""
+    """Return the settings that decide an install, as strings for `Needs.digest`.
+
+    Changing their form or order changes the digests, so that no stored trial counts any more.
+    """
     indexes = needs.indexes
     settings = [indexes.default]
     # A lock file names its indexes itself.
@@ -126,8 +135,9 @@ def _settings_for_digest(
 def is_for_pip(project: LocalProject) -> bool:
     """Return whether a project names no tool, and its files are chosen as pip would choose them.
 
-    A project that is no package is read with uv's settings, so that its names reach no other index
-    than with `uv sync`. That serves pip too, unless the user's settings make the two differ.
+    A package that names no tool is read with pip's settings, so the answer is yes. Any other such
+    project is read with uv's, so that its names reach no other index than with `uv sync`. Then the
+    answer is yes only if no setting makes pip and uv choose differently.
     """
     path = project.path
     if not is_project(path):
@@ -185,7 +195,7 @@ def _may_have_cutoff(project: UserProject, texts: Iterable[str]) -> bool:
     """Return whether any file or setting of an install names a limit on upload times.
 
     This searches the text, so that it also finds a limit that dpip does not obey, such as one in
-    the row of an index. One too many costs only the upload times in a snapshot.
+    the table of an index. A false match is cheap: a snapshot then includes the upload times.
     """
     of_uv = settings_of_uv_pip(project.path.parent, os.environ).files
     of_tool = project.reader.settings(project.path.absolute(), os.environ)
@@ -211,8 +221,11 @@ def _doubt_about_remote_file(url: str) -> Concern:
 
 
 def _shown_repositories(path: Path, files: ProjectFiles) -> Iterator[GitSource]:
-    """Yield the git dependencies that a command finds by itself in the files that were read."""
-    # A command reads the files that a requirements file includes, but not the projects in it.
+    """Yield the git dependencies that dpip sees in the files when it wraps an install command.
+
+    It then reads the named file and the requirements files that this includes, but not the files
+    of the local projects that they name.
+    """
     for file, text in files.texts.items():
         is_own_project = file.suffix == ".toml" and file.resolve() == path.resolve()
         if is_own_project or file.suffix.lower() in {".txt", ".in"}:

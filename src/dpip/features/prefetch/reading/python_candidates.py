@@ -83,6 +83,7 @@ class Pythons:
         folders = users_path(environ.get("PATH", os.defpath)).split(os.pathsep)
         self._path = os.pathsep.join(filter(os.path.isabs, folders))
         self._programs = {current_target().python: Path(sys.executable)}
+        """A program for each version found so far. `_version_of` and `_managed_in` add to it."""
         self._versions: dict[Path, str | None] = {}
 
     def candidates(
@@ -91,7 +92,8 @@ class Pythons:
         """Return the Python with which a tool would install a file, and after it the guesses.
 
         `is_named`: the user has named this very file, and may install it from the current folder
-        wherever it lies.
+        wherever it lies. If the machine has no Python that the file allows, the result is the
+        oldest version that it does allow, or without a minimum dpip's own.
         """
         if chosen := self.version_in_variable(tool):
             return [PythonCandidate(chosen, f"{tool.name.upper()}_PYTHON")]
@@ -117,10 +119,10 @@ class Pythons:
     def _for_uv(self, path: Path, allowed: RequiresPython) -> list[PythonCandidate]:
         """Return the Pythons for a file of uv."""
         pinned = self._pinned_for_uv(path, allowed)
-        # uv ignores an active environment, and replaces one that has another version.
-        for existing in _allowed_among(self._of_existing_environments(path, UV), allowed):
-            if pinned is None or pinned.version == existing.minor:
-                return [existing]
+        # uv looks only at the project's one environment, and replaces it if the pin differs.
+        existing = _allowed_among(self._of_existing_environments(path, UV), allowed)
+        if existing and (pinned is None or pinned.version == existing[0].minor):
+            return existing
         if pinned:
             return [pinned]
         folders, managed = self._places_of_uv(path)
@@ -195,7 +197,8 @@ class Pythons:
         if path.name == PROJECT_FILE:
             # pip refuses to install a project with a Python that it does not allow.
             existing = _allowed_among(existing, allowed)
-        # The current folder's environment may have nothing to do with a project found below it.
+        # An existing environment decides, unless it is only that of the current folder, which may
+        # have nothing to do with a project found below it. Then it is a guess, at the end.
         if existing and (self._active_folder or is_named or _nearest_with_environment(path)):
             return existing
         # A new environment is made with `python3`. The system's pip often refuses to install.
@@ -211,7 +214,8 @@ class Pythons:
         program = next(filter(None, map(self._which, names)), None)
         if program is None:
             return []
-        # A shim of pyenv obeys the folder's .python-version. dpip starts no shim in a project.
+        # A shim of pyenv obeys the folder's .python-version. dpip asks programs for their version
+        # outside the project (`_ask_for_version`), so it has to read that file itself.
         if Path(program).parent.name == "shims" and (named := self._in_version_file(folder)):
             return named
         return _candidates_from("PATH", [self._version_of(Path(program))])
@@ -292,7 +296,7 @@ class Pythons:
         if value is None or re.fullmatch(VERSION_PATTERN, value):
             return value
         program = value if os.sep in value else self._which(value)
-        # A relative path may lead into a project.
+        # A relative path may lead to a program in a stranger's project, which must not be run.
         if program is None or not Path(program).is_absolute():
             return None
         if Path(program).is_dir():
@@ -351,7 +355,8 @@ class Pythons:
         """The versions that uv has installed: the newest first, and pre-releases last."""
         default = uv_data(self._environ) / "python"
         versions = self._managed_in(Path(self._environ.get("UV_PYTHON_INSTALL_DIR") or default))
-        # The name of a pre-release's folder yields only its minor version.
+        # For a pre-release such as 3.15.0a1, `_managed_in` yields only "3.15". The stable sort
+        # moves such versions to the end.
         return sorted(versions, key=lambda version: version == minor_version(version))
 
     @cached_property
@@ -401,7 +406,7 @@ def _ask_for_version(program: Path) -> str | None:
             return current_target().python
         printed = subprocess.run(
             [program.absolute(), "-ISc", _PRINT_VERSION],
-            # What a shim of pyenv starts depends on the folder.
+            # In the root folder, so that no project's .python-version steers a shim of pyenv.
             cwd=Path.cwd().anchor,
             capture_output=True,
             text=True,
@@ -414,7 +419,7 @@ def _ask_for_version(program: Path) -> str | None:
 
 
 def _oldest_of(allowed: RequiresPython) -> str:
-    """Return the Python for a `requires-python` that no installed one meets."""
+    """Return the oldest Python that a `requires-python` allows; dpip's own if it has no minimum."""
     has_lower_bound = any(bound.operator != "!=" for bound in allowed.lower_bounds)
     if not (has_lower_bound and allowed.oldest_and_newest):
         return current_target().python
@@ -461,7 +466,10 @@ def _of_environment(environment: Path) -> list[PythonCandidate]:
 
 
 def _of_program(program: Path) -> list[PythonCandidate]:
-    """Return the version of a Python that a project names, without running it."""
+    """Return the version of a Python that a project names: from its environment, or its file name.
+
+    The program is not run, because it may have come with the project.
+    """
     if not os.path.isfile(program):  # noqa: PTH113 - no error
         return []
     if of_environment := _of_environment(program.parent.parent):
@@ -472,7 +480,7 @@ def _of_program(program: Path) -> list[PythonCandidate]:
 
 
 def _folders_of_installs(path: Path, *, is_named: bool) -> list[Path]:
-    """Return the folders in which `dpip install` may be run for a file, and take their `.venv`.
+    """Return the folders whose `.venv` `dpip install` may use for a file.
 
     These are the nearest folder above the file that has an environment, and the current one.
     """

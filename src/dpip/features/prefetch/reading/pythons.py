@@ -18,7 +18,9 @@ VERSION_PATTERN = r"(\d\.\d{1,2}(?:\.\d{1,2})?)\b"
 VERSION_LINE_PATTERN = rf"(?m)^[ \t]*(?:c?python[-@]?)?{VERSION_PATTERN}"
 """Finds the version in a line of .python-version, or in the name of an installation's folder."""
 _PLAIN_REQUEST = r"(?:c?python[-@]?)?3(?:\.\d+){0,2}|cpython-3\.\d+\.\d+(?:-\w+){3}"
+"""Matches a request such as "3.12", "python3" or "cpython-3.12.4-linux-x86_64-gnu"."""
 _PYENV_NAME = r"(?!c?python)(?:[A-Za-z][\w.-]*)?"
+"""Matches the name of an environment of pyenv, and also the empty string."""
 VERSION_FILE = ".python-version"
 
 
@@ -30,8 +32,8 @@ def minor_version(python: str) -> str:
 def whole_version(python: str) -> str:
     """Return the version to resolve for: "3.9" means a current 3.9, and "3.9.1" exactly that.
 
-    "3.9" is not taken as 3.9.0: hardly any machine has that, and packages such as cryptography
-    exclude it.
+    "3.9" becomes "3.9.99" (`CURRENT_PATCH`), and not 3.9.0: hardly any machine has that, and
+    packages such as cryptography exclude it.
     """
     if NamedPython.parse(python).patch is None:
         return python + CURRENT_PATCH
@@ -73,23 +75,25 @@ def other_implementation(folder: Path) -> str | None:
 
 
 def unsupported_request(folder: Path) -> str | None:
-    """Return the request in a project's .python-version, unless dpip reads it as uv does.
+    """Return the quoted request in a project's .python-version if dpip cannot interpret it.
 
-    uv takes plain versions as they are, and passes over the names of pyenv's environments.
+    dpip and uv agree on plain versions, and both pass over the names of pyenv's environments. For
+    these, and without such a file, the result is None.
     """
+    lines = (line.strip() for line in _lines_of_nearest_version_file(folder))
+    request = next((line for line in lines if line and not line.startswith("#")), "")
+    is_understood = re.fullmatch(_PLAIN_REQUEST, request) or re.fullmatch(_PYENV_NAME, request)
+    return None if is_understood else ascii(request[:40])
+
+
+def _lines_of_nearest_version_file(folder: Path) -> list[str]:
+    """Return the first lines of the nearest readable .python-version; none without such a file."""
     for place in _folders_up_to_repository(folder):
         path = place / VERSION_FILE
         # The file may have come with a clone, and be a link to a secret or to a device.
         if not (ProjectFiles(confines_includes=True).may_read(path) and os.path.isfile(path)):  # noqa: PTH113
             continue
-        try:
-            with path.open("rb") as file:
-                # A byte order mark is kept, because it makes uv pass over the line.
-                text = file.read(4096).decode("latin-1")
-        except OSError:
-            continue
-        lines = (line.strip() for line in text.splitlines())
-        request = next((line for line in lines if line and not line.startswith("#")), "")
-        is_understood = re.fullmatch(_PLAIN_REQUEST, request) or re.fullmatch(_PYENV_NAME, request)
-        return None if is_understood else ascii(request[:40])
-    return None
+        with suppress(OSError), path.open("rb") as file:
+            # Latin-1 keeps a byte order mark, which matters: it makes uv pass over the line.
+            return file.read(4096).decode("latin-1").splitlines()
+    return []

@@ -1,4 +1,7 @@
-"""Reads a requirements file, a script, or a project without a lock file."""
+"""Reads the `Needs` of a requirements file, a script, or a project without a lock file.
+
+What may make the install fail offline becomes a `Concern` (`prefetch/concerns.py`).
+"""
 
 from __future__ import annotations
 
@@ -42,6 +45,7 @@ def needs_of_requirements(local: LocalProject, project: UserProject, target: Tar
         return with_settings(Needs(concerns=tuple(concerns)), project)
     built = [path.parent.absolute()] if is_project(path) and project.is_package else []
     try:
+        # The first entry is the file with all of its extras and groups.
         everything, local_projects = project.requirements[0]
     except DynamicProject as error:
         needs = Needs(concerns=tuple(_hidden_dependencies(local, target, error.message)))
@@ -61,7 +65,7 @@ def needs_of_requirements(local: LocalProject, project: UserProject, target: Tar
 
 
 def _requirements(local: LocalProject, project: UserProject, target: Target) -> Requirements | None:
-    """Return the requests for the parts of a project."""
+    """Return what to resolve for a file, as a whole and by extra or group; None if nothing."""
     everything, *others = (inputs for inputs, _ in project.requirements)
     if not (everything.requirements or everything.repositories):
         return None
@@ -69,7 +73,7 @@ def _requirements(local: LocalProject, project: UserProject, target: Target) -> 
         _install_request(everything, target),
         for_other_targets=tuple(everything.for_other_targets),
     )
-    if project.tool.project_file:
+    if project.tool.project_file:  # Not pip, but a tool that resolves for all platforms at once.
         requirements = replace(
             requirements, universal=",".join(everything.requires_python.values())
         )
@@ -77,7 +81,10 @@ def _requirements(local: LocalProject, project: UserProject, target: Target) -> 
         requirements = _with_settings_of_uv_pip(requirements, project.path.parent)
     if not others:
         return requirements
-    extras = tuple(filter(None, dependencies_of(project.folder)[1]))
+    _, by_extra = dependencies_of(project.folder)
+    extras = tuple(extra for extra in by_extra if extra)  # "" has the plain dependencies.
+    # `others` are the project without extras and groups, then with each extra, then with each
+    # group. If there are very many, only the first is there, and so `zip` is not strict.
     production, *requests = (_install_request(inputs, target) for inputs in others)
     by_name = zip([*extras, *group_names(project.folder.document)], requests, strict=False)
     return replace(requirements, parts=tuple(by_name), production=production, extras=extras)
@@ -85,7 +92,8 @@ def _requirements(local: LocalProject, project: UserProject, target: Target) -> 
 
 def _with_settings_of_uv_pip(requirements: Requirements, folder: Path) -> Requirements:
     """Add what would change the choice if `uv pip` installed a file of pip."""
-    # The variables name files, which `UserProject.ignored_settings` reports.
+    # These two variables name files, which are not read: `UserProject.ignored_settings` reports
+    # them. So they are emptied here.
     settings = settings_of_uv_pip(folder, {**os.environ, "UV_CONSTRAINT": "", "UV_OVERRIDE": ""})
     limits = []
     for key in ("constraint-dependencies", "override-dependencies"):
@@ -140,7 +148,7 @@ def _hidden_dependencies(project: LocalProject, target: Target, reason: str) -> 
     if path.name == tool_of(path).project_file:
         remedy = advice_to_lock(path)
         yield Concern(ConcernKind.HIDDEN_DEPENDENCIES, reason, remedy)
-        # This remains after a trial install has found the dependencies.
+        # A trial install (--build) ends the first concern, but does not make a lock file.
         yield Concern(ConcernKind.NO_LOCK, "there is no lock file", remedy)
     else:
         command = project.build_command([minor_version(target.python)])

@@ -2,6 +2,9 @@
 
 A search below a project also finds its examples, fixtures and documentation. These are fetched too,
 but nobody will lock a fixture, so they are *incidental*: their results do not decide the exit code.
+
+A *task* is one file with one Python on one platform. A *selection* is the user's `--package`,
+`--group` and similar options, and a task's `needs.choice` is what these mean for its file.
 """
 
 from __future__ import annotations
@@ -37,7 +40,8 @@ def mark_incidental(tasks: Sequence[InstallTask], places: Sequence[Path]) -> lis
     marked = []
     for task in tasks:
         folder = task.project.folder.resolve()
-        # The user may have named a folder of examples as well as the project above it.
+        # The nearest named folder decides: the user may have named a folder of examples as well as
+        # the project above it.
         nearest = next(
             (path for path in (folder, *folder.parents) if path in project_folders), None
         )
@@ -48,7 +52,10 @@ def mark_incidental(tasks: Sequence[InstallTask], places: Sequence[Path]) -> lis
 
 
 def _project_folders(root: Path, tasks: Sequence[InstallTask]) -> set[Path]:
-    """Return the folders of a project, its members and its path dependencies; none without one."""
+    """Return the folders of the project in `root`, of its members and of its path dependencies.
+
+    The set is empty if `root` has no project.
+    """
     folders = {root, root / "requirements"}
     if (root / PROJECT_FILE).exists():
         # A member of a workspace has the lock file above it.
@@ -59,14 +66,15 @@ def _project_folders(root: Path, tasks: Sequence[InstallTask]) -> set[Path]:
     with suppress(UsageError):  # The task of that file reports it.
         members = ProjectFolder(root, ProjectFiles()).member_folders
         folders.update(member.resolve() for member in members)
-    own = [task for task in tasks if task.project.folder.resolve() in folders]
-    return folders.union(*(task.built_folders | task.locked_folders for task in own))
+    with_members = [task for task in tasks if task.project.folder.resolve() in folders]
+    return folders.union(*(task.built_folders | task.locked_folders for task in with_members))
 
 
 def _is_real_project(task: InstallTask) -> bool:
     """Return whether a file is a lock file, or a project that needs more than its own build.
 
-    A requirements file is neither: above several services, it often has only the linters.
+    A requirements file is neither. At the top of a repository with several services it often has
+    only the linters, and must not make those services incidental.
     """
     path, needs = task.project.path, task.needs
     if is_lock(path.name):
@@ -80,7 +88,10 @@ def _is_real_project(task: InstallTask) -> bool:
 
 
 def apply_selection(tasks: Sequence[InstallTask], selection: PartSelection) -> list[InstallTask]:
-    """Return the tasks that remain with `--package`. Raises UsageError for an unknown name."""
+    """Return the tasks that remain with `--package`, and note what the selection does not affect.
+
+    Raises UsageError for a selected name that no project has, unless an unreadable one may have it.
+    """
     if not any(_is_unreadable(task) for task in tasks if not task.is_incidental):
         _check_names(tasks, selection)
     kept = list(tasks)
@@ -113,6 +124,7 @@ def _mention_unaffected(tasks: Sequence[InstallTask], selection: PartSelection) 
 
 
 def _has_named_package(task: InstallTask) -> bool:
+    """Return whether a task's file has a project or a member that `--package` names."""
     return task.needs.choice is not None and bool(task.needs.choice.selection.packages)
 
 
@@ -126,7 +138,8 @@ def _is_unreadable(task: InstallTask) -> bool:
 def _check_names(tasks: Sequence[InstallTask], selection: PartSelection) -> None:
     """Raise UsageError for a selected package, group or extra that no project has."""
     choices = [task.needs.choice for task in tasks if task.needs.choice]
-    # Any project can be chosen as a package. Only then do its groups and extras count.
+    # --package may name any project, even an incidental one. Groups and extras are looked for in
+    # the projects that it names, or without it in those that are not incidental.
     packages = {name for choice in choices for name in choice.offered.packages}
     own_choices = [
         task.needs.choice for task in tasks if task.needs.choice and not task.is_incidental

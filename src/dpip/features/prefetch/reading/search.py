@@ -7,7 +7,6 @@ import re
 import sys
 from contextlib import suppress
 from dataclasses import replace
-from itertools import islice
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -20,7 +19,6 @@ from dpip.features.prefetch.reading.pythons import VENV_MARKER
 from dpip.features.prefetch.reading.unread import is_never_read
 from dpip.projects import conda
 from dpip.projects.files import ProjectFiles
-from dpip.projects.reader import PROJECT_FILES
 from dpip.projects.uv import is_script
 from dpip.projects.workspace import ProjectFolder
 from dpip.resolver.inputs import PROJECT_FILE
@@ -87,13 +85,14 @@ def find(places: Iterable[Path]) -> FoundFiles:
 
 
 def projects_in(folders: Iterable[Path]) -> list[LocalProject]:
-    """Return what `find` does for the files directly in some folders, which need not exist."""
+    """Return the projects directly in some folders, as `find` would. Missing ones are skipped."""
     projects: dict[Path, LocalProject] = {}
     reader, unreadable = ProjectFiles(), list[Path]()
     for place in filter(os.path.isdir, folders):
-        for folder, files in islice(_walk(place, unreadable), 1):
-            for name in _project_files_among(folder, files):
-                _add_project(projects, _as_locked(LocalProject(folder / name, place), reader))
+        # The walk begins with the folder itself, and yields nothing if that is unreadable.
+        folder, files = next(_walk(place, unreadable), (place, list[str]()))
+        for name in _project_files_among(folder, files):
+            _add_project(projects, _as_locked(LocalProject(folder / name, place), reader))
     if unreadable:
         _warn_of_unreadable(unreadable)
     return list(projects.values())
@@ -107,9 +106,14 @@ def projects_among(skipped: Iterable[Path]) -> list[LocalProject]:
 
 
 def _add_project(projects: dict[Path, LocalProject], project: LocalProject) -> None:
-    """Add a file, which several arguments or several members of a workspace may lead to."""
+    """Add a file, or merge it with its earlier entry.
+
+    Several arguments, or several members of a workspace, may lead to one file. The first entry
+    stays, unless the user has named the file in the later one.
+    """
     key = _identity_of(project.path)
     merged = projects.get(key, project)
+    # No members means all of them, so they stay limited only if both entries name some.
     members: tuple[str, ...] = ()
     if merged.members and project.members:
         members = tuple(sorted({*merged.members, *project.members}))
@@ -126,7 +130,7 @@ def _as_locked(project: LocalProject, files: ProjectFiles) -> LocalProject:
             return replace(project, path=lock)
     if path.name != PROJECT_FILE:
         return project
-    # An invalid file is reported when it is read.
+    # A member of a uv workspace has its lock file in the root. Errors are reported when it is read.
     with suppress(UsageError, OSError, ValueError, RuntimeError):
         member = ProjectFolder(path.parent, files)
         lock = member.root.folder / UV.lock_name
@@ -146,11 +150,12 @@ def _possible_locks(name: str) -> list[str]:
 
 
 def _identity_of(path: Path) -> Path:
-    """Return a path that is the same however a file was found. A linked file stays itself."""
+    """Return a path that is the same however a file was found: only its folder is resolved."""
     return path.parent.resolve() / path.name
 
 
 def _given_by_name(path: Path) -> LocalProject:
+    """Return a named file. If it is below the current folder, that becomes its `place`."""
     if path.resolve().is_relative_to(Path.cwd()):
         return LocalProject(path, Path(), is_named=True)
     return LocalProject(path, is_named=True)
@@ -166,7 +171,7 @@ def _unlocked_scripts(files: Sequence[str]) -> list[str]:
 def _require_readable(place: Path) -> None:
     """Raise UsageError unless a path that the user has named is a readable file or folder."""
     if re.match(r"https?:", str(place), re.IGNORECASE):
-        # It is not shown, because it may have a password or a token.
+        # The URL is not shown, because it may have a password or a token.
         raise UsageError("a URL is no project", hint="write `-r URL` into a file, and name that")
     try:
         place.stat()
@@ -242,7 +247,8 @@ def _requirements_files(folder: Path, files: Sequence[str]) -> list[str]:
     # Once a .in file is compiled, the result is what gets installed.
     inputs = [name for name in files if name.lower().endswith(".in")]
     names += [name for name in inputs if f"{name[:-3].lower()}.txt" not in in_lower_case]
-    # Only the name tells: a file such as base.txt is often installed and also included with `-c`.
+    # Files of constraints are left out by their names. Being included with `-c` would be no sign:
+    # a file such as base.txt is often installed as well.
     names = [name for name in names if "constraint" not in name.lower()]
     if folder.absolute().name.lower() == "requirements":
         return names
@@ -251,7 +257,11 @@ def _requirements_files(folder: Path, files: Sequence[str]) -> list[str]:
 
 def _project_definitions(folder: Path, files: Sequence[str]) -> list[str]:
     """Return a folder's Pipfile, and its pyproject.toml or else its setup.py, if it has them."""
-    names = [name for name in PROJECT_FILES[:2] if name in files][:1]
+    names = []
+    if PROJECT_FILE in files:
+        names.append(PROJECT_FILE)
+    elif "setup.py" in files:
+        names.append("setup.py")
     # Inside a package, setup.py is usually an ordinary module.
     is_in_package = names == ["setup.py"] and "__init__.py" in files
     if is_in_package and not re.search("setuptools|distutils", text_of(folder / "setup.py")):

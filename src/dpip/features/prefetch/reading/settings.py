@@ -1,4 +1,7 @@
-"""What lock files and requirements have in common: local builds, and the settings of the tool."""
+"""Adds to `Needs` what lock files and requirements have in common: settings and local builds.
+
+What may make the install fail offline becomes a `Concern` (`prefetch/concerns.py`).
+"""
 
 from __future__ import annotations
 
@@ -28,9 +31,9 @@ if TYPE_CHECKING:
 def with_settings(needs: Needs, project: UserProject) -> Needs:
     """Add the indexes and the limits of a project, and a concern for each ignored setting."""
     settings = project.settings
-    deciding, others, _ = project.not_understood
+    not_understood = project.not_understood
+    ignored = [*not_understood.deciding, *not_understood.others]
     links = (url for url in settings.find_links if "://" in url and not is_link_page(url))
-    ignored = [*deciding, *others]
     ignored += (f"--find-links {bare_url(url)} is not taken into account" for url in links)
     return replace(
         with_indexes(needs, project),
@@ -60,7 +63,7 @@ def _limits(tool: Tool, settings: ProjectInputs, pip: ProjectInputs) -> ToolLimi
 
 
 def with_builds(needs: Needs, folders: Iterable[Path], files: ProjectFiles) -> Needs:
-    """Add what the builds of local projects require."""
+    """Add what the builds of local projects require, and a concern if that is not fully known."""
     builds, concerns = [], list(needs.concerns)
     for folder in dict.fromkeys(folders):
         resolved = folder.resolve()

@@ -1,4 +1,10 @@
-"""Turns the arguments of a command into tasks: one for each project, Python and platform."""
+"""Turns the arguments of a command into tasks: one for each project, Python and platform.
+
+A *trial* is the real install of a copy by `--build`. A *recording* is the stored list of what a
+trial, or `dpip prefetch -- COMMAND`, has fetched. The recorded commands of one folder count as a
+project of their own, the *additions*. A *doubt* is a `Concern` that an install may need more. A
+*guess* is a Python that is fetched for too, although the project's tool would take another.
+"""
 
 from __future__ import annotations
 
@@ -182,8 +188,9 @@ def read_projects(
 
 
 def _pythons_of_tasks(tasks: Sequence[InstallTask]) -> list[PythonCandidate]:
-    """Return a candidate for each minor version of some tasks: a guess if it is one for all."""
+    """Return a candidate for each Python of some tasks. It is a guess only if it is one for all."""
     by_minor: dict[str, PythonCandidate] = {}
+    # The first task of each Python counts, so the guesses are sorted to the end.
     for task in sorted(tasks, key=lambda task: task.machines.is_guess):
         machines = task.machines
         candidate = PythonCandidate(task.target.python, machines.python_from, machines.is_guess)
@@ -194,7 +201,8 @@ def _pythons_of_tasks(tasks: Sequence[InstallTask]) -> list[PythonCandidate]:
 def with_tasks_of_uv_pip(tasks: Sequence[InstallTask]) -> list[InstallTask]:
     """Add a task for each file for which `uv pip` asks indexes that pip does not.
 
-    This is not for snapshots. They answer for any index, so pip would see uv's packages too.
+    Snapshots do not call this. A snapshot offers its files whichever index is asked, so pip would
+    see the packages of uv's indexes too.
     """
     added = []
     for task in tasks:
@@ -226,10 +234,15 @@ def _tasks_of(
     pythons: Pythons,
     remote: RemoteIncludes,
 ) -> Iterator[InstallTask]:
-    """Yield a task for each Python and platform on which a project needs anything."""
-    # conda brings the Python that its file names.
+    """Yield a task for each Python and platform on which a project needs anything.
+
+    The Pythons are the first of these that exist: those of `--python`, the one in an environment
+    file of conda, `usual_pythons`, and those that the project's tool would take.
+    """
+    # `of_conda` is None unless an environment file of conda has a line about Python that counts.
     of_conda = None if request.pythons else conda.pythons_of(project.path)
-    named = _all_deciding(request.pythons or _preferred_of_conda(of_conda or []), project.path.name)
+    named_versions = request.pythons or _preferred_of_conda(of_conda or [])
+    named = _all_deciding(named_versions, project.path.name)
     for_pip = is_for_pip(project)
     tool = PIP if for_pip else tool_of(project.path)
     versions = named or usual_pythons or _candidates(project, tool, pythons)
@@ -264,7 +277,7 @@ def _doubt_about_conda(versions: Sequence[str]) -> Concern:
 
 
 def _candidates(project: LocalProject, tool: Tool, pythons: Pythons) -> list[PythonCandidate]:
-    """Return a tool's Pythons. If the project may be another tool's, add that one's as guesses."""
+    """Return a tool's Pythons. For a project that pip or uv may install, uv's follow as guesses."""
     found = []
     for possible in dict.fromkeys([tool, tool_of(project.path)]):
         found += pythons.candidates(project.path, possible, is_named=project.is_named)
@@ -295,11 +308,12 @@ def _concern_about_python(
 def _without_covered_projects(
     tasks: Sequence[InstallTask], places: Sequence[Path]
 ) -> list[InstallTask]:
-    """Leave out the found projects that a lock file has, or that need a file's local packages.
+    """Leave out the found projects that count only as a part of another file that installs them.
 
-    Resolved alone, such a project would ask an index for those, and might get a stranger's.
+    That file is a lock file that has the project, or it supplies local packages that the project
+    needs. Resolved alone, the project would ask an index for those, and might get a stranger's.
     """
-    installing: dict[Path, list[InstallTask]] = {}
+    installing: dict[Path, list[InstallTask]] = {}  # For a project's folder, who installs it.
     for task in tasks:
         for folder in task.built_folders | task.locked_folders:
             installing.setdefault(folder, []).append(task)
@@ -311,9 +325,8 @@ def _without_covered_projects(
         folder = task.project.folder.resolve()
         for other in installing.get(folder, ()):
             if other.project in left_out:
-                continue
+                continue  # Of two projects that install each other, one has to stay.
             if _is_covered_by(task, other, is_named_folder=folder in named_folders):
-                left_out.setdefault(task.project, other.project)
                 left_out.setdefault(task.project, other.project)
     _mention_covered_projects(left_out)
     return [task for task in tasks if task.project not in left_out]
@@ -322,7 +335,8 @@ def _without_covered_projects(
 def _is_covered_by(task: InstallTask, other: InstallTask, *, is_named_folder: bool) -> bool:
     """Return whether a task's project must count only as a part of an `other` that installs it."""
     folder = task.project.folder.resolve()
-    # The lock file of an example has the user's project, but not its groups and extras.
+    # An example below the user's project may have that project in its lock file. This does not
+    # cover the project, because its groups and extras are not in there.
     is_example = is_named_folder and folder in other.project.folder.resolve().parents
     if folder in other.locked_folders and not is_example:
         return True
@@ -357,8 +371,11 @@ def _depends_on(task: InstallTask, other: InstallTask) -> bool:
 
 
 def _credentials_in_variables(places: Sequence[Path]) -> dict[str, Login]:
-    """Return the logins in variables for the indexes that the named folders declare."""
-    # Variables know an index by its name only. Any project below could claim it for its own host.
+    """Return the logins in variables for the indexes that the named folders declare.
+
+    With several `places`, the current folder counts too. The projects found below them do not: a
+    variable knows an index only by its name, which any of them could give to its own host.
+    """
     folders = places if len(places) == 1 else [Path.cwd(), *places]
     credentials: dict[str, Login] = {}
     for folder in folders:
@@ -392,7 +409,8 @@ def recordings_of(
     projects = list(map(project_of_requirement, request.requirements))
     if not projects:
         folders += folders_in([place for place in request.places if place.is_dir()], recordings)
-        # A file may have got a lock file since its trial.
+        # `find` replaces a file by its lock file, which may be newer than the trial. So the named
+        # files are also added as they are.
         projects += [*find(request.places).projects, *map(LocalProject, request.places)]
     identities = {project.identity for project in projects}
     for folder, of_folder in recordings.items():
@@ -436,17 +454,18 @@ def _tasks_of_additions(
         return
     project = LocalProject(shown_path(folder), is_additions=True)
     credentials = credentials_in(configured_indexes(folder, os.environ))
-    # One command may install for several Pythons, and its wheels show which.
+    # A command such as tox may install for several Pythons, and its compiled wheels show which.
     compiled_for = platforms.pythons_of(filenames)
     used = sorted(set(compiled_for).union(*(command.pythons for command in commands)))
+    # A task gets a doubt for each of these lists that lacks its Python. With --python, every
+    # command must have run with that Python. Otherwise it is enough that one has.
     if request.pythons:
-        # Whoever names a Python wants each command to work with it.
         pythons_by_command = [_pythons_of(command) for command in commands if command.files]
     else:
         pythons_by_command = [used]
 
     if usual and not compiled_for:
-        candidates = usual
+        candidates = usual  # No wheel is tied to a Python, so those of the projects are taken.
     else:
         versions = compiled_for or used or [_this_machine().python]
         candidates = _all_deciding(versions, "the recorded commands")

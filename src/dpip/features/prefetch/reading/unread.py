@@ -2,7 +2,7 @@
 
 Their tools have languages of their own, with conditions, plugins or code, so only the tool can say
 what it needs: `dpip prefetch -- COMMAND` (docs/design.md#recorded-commands). This module just
-recognizes the common ones, so that "stored" does not seem to include them.
+recognizes the common ones, so that the result "stored" does not seem to include their packages.
 """
 
 from __future__ import annotations
@@ -28,15 +28,15 @@ if TYPE_CHECKING:
 class FileKind(NamedTuple):
     """The files of one program, and the `advice` for getting the packages that they ask for.
 
-    `files` maps each name to a pattern or a test that tells whether its text asks for packages. The
-    empty pattern matches any text.
+    `files` maps each name to a pattern or a test that tells whether its text asks for packages.
     """
 
     program: str
+    """The name by which a recorded command is known to have run the files, or `_NO_PROGRAM`."""
     advice: str
     files: Mapping[str, str | Callable[[str], bool]]
     needs_repositories: bool = False
-    """Whether the advice records git repositories, which a wheelhouse cannot hold."""
+    """Whether the advised command fetches git repositories, which a wheelhouse cannot hold."""
     has_conda_packages: bool = False
     """Whether the packages are conda's, and so the project's own dependencies."""
 
@@ -52,16 +52,24 @@ def _has_remote_hooks(text: str) -> bool:
     return False
 
 
+_ANY_TEXT = ""
+"""The pattern that matches every text."""
+_NO_PROGRAM = ""
+"""The program of conda's environment files, which no recorded command covers."""
 _TOX_SECTION = r"(?m)^\[(tox|tox:tox|testenv.*)\]"
 _CONDA_ADVICE = "dpip does not carry the packages of conda, so bring them with"
 KINDS = (
     FileKind(
         "tox",
         "run `dpip prefetch -- tox --recreate`",
-        {"tox.ini": _TOX_SECTION, "setup.cfg": _TOX_SECTION, "tox.toml": ""}
-        | {"pyproject.toml": r"(?m)^\[tool\.tox\b"},
+        {
+            "tox.ini": _TOX_SECTION,
+            "setup.cfg": _TOX_SECTION,
+            "tox.toml": _ANY_TEXT,
+            "pyproject.toml": r"(?m)^\[tool\.tox\b",
+        },
     ),
-    FileKind("nox", "run `dpip prefetch -- nox`", {"noxfile.py": ""}),
+    FileKind("nox", "run `dpip prefetch -- nox`", {"noxfile.py": _ANY_TEXT}),
     FileKind(
         "hatch",
         "run `hatch env prune`, then `dpip prefetch -- hatch env create NAME` for each environment",
@@ -76,15 +84,18 @@ KINDS = (
     FileKind(
         "pixi",
         f"{_CONDA_ADVICE} pixi-pack",
-        {"pixi.lock": "", "pixi.toml": ""},
+        {"pixi.lock": _ANY_TEXT, "pixi.toml": _ANY_TEXT},
         has_conda_packages=True,
     ),
     FileKind(
-        "conda-lock", f"{_CONDA_ADVICE} conda-pack", {"conda-lock.yml": ""}, has_conda_packages=True
+        "conda-lock",
+        f"{_CONDA_ADVICE} conda-pack",
+        {"conda-lock.yml": _ANY_TEXT},
+        has_conda_packages=True,
     ),
-    # Its `pip:` section is read (`projects/conda.py`).
+    # conda's environment files. dpip does read their `pip:` section (`projects/conda.py`).
     FileKind(
-        "",
+        _NO_PROGRAM,
         f"{_CONDA_ADVICE} conda-pack or from a mirror; it reads only the `pip:` section",
         dict.fromkeys(("environment.yml", "environment.yaml"), conda.has_dependencies),
         has_conda_packages=True,
@@ -96,7 +107,7 @@ MAX_SCRIPT_START = 2**16
 """Number of bytes of a Python file that are searched for inline metadata."""
 MAX_NAMED = 5
 _PARTLY_READ = frozenset({"pyproject.toml", "setup.cfg", "environment.yml", "environment.yaml"})
-"""The files of which dpip reads another part."""
+"""The files of which dpip reads the project's dependencies, but not the section of the program."""
 
 
 class UnreadFile(NamedTuple):
@@ -116,32 +127,31 @@ class UnreadFile(NamedTuple):
     def is_among(self, covered: Collection[tuple[Path, str]]) -> bool:
         """Return whether a recorded command has run this version of the file.
 
-        `covered` has the folder of each command with each of its `Recording.covered`.
+        `covered` has pairs: the folder in which a command has run, and the `version` of a file that
+        it has run.
         """
         folder = self.path.parent.resolve()
         if self.kind is SCRIPT:
+            # A script may have been run from a folder above, as in `uv run tools/report.py`.
             return any((parent, self.version) in covered for parent in (folder, *folder.parents))
         return (folder, self.version) in covered
 
     def as_json(self) -> dict[str, str]:
         """Return the file for `--json`."""
-        return {
-            "file": str(self.path),
-            "tool": self.kind.program or "conda",
-            "advice": self.kind.advice,
-        }
+        tool = "conda" if self.kind.program == _NO_PROGRAM else self.kind.program
+        return {"file": str(self.path), "tool": tool, "advice": self.kind.advice}
 
 
 def is_never_read(path: Path) -> bool:
     """Return whether dpip reads nothing in a file, even if the user names it."""
     is_known = path.name not in _PARTLY_READ and any(path.name in kind.files for kind in KINDS)
-    # A noxfile.py may say, as any script can, what it needs in order to start.
+    # A noxfile.py may have inline metadata (PEP 723), and is then read like any other script.
     return is_known and "# /// script" not in text_of(path)
 
 
 def unread_files(folders: Iterable[Path]) -> Iterator[UnreadFile]:
     """Yield the unread files that are directly in some folders."""
-    # Of several paths to one folder, the first is shown.
+    # Of several paths to one folder, the first is shown. A dict keeps the last, hence `reversed`.
     by_real_path = {folder.resolve(): folder for folder in reversed([*folders])}
     for folder in by_real_path.values():
         for kind in KINDS:
@@ -155,7 +165,7 @@ def unread_files(folders: Iterable[Path]) -> Iterator[UnreadFile]:
 
 
 def unread_script(path: Path) -> UnreadFile | None:
-    """Return a Python file if its inline metadata has dependencies."""
+    """Return a script as an `UnreadFile`; None unless its inline metadata has dependencies."""
     try:
         if not path.is_file():
             return None
@@ -184,9 +194,13 @@ def for_wheelhouse(files: Iterable[UnreadFile]) -> tuple[UnreadFile, ...]:
 def mention(
     files: Sequence[UnreadFile], places: Sequence[Path], *, is_brief: bool = False
 ) -> str | None:
-    """Say on standard error what is not included, unless the user has named only lock files.
+    """Say on standard error that the packages of `files` are not included.
 
-    With `is_brief`, the files of tox and the like get no note. A few words are returned instead.
+    Each file of conda or pixi gets a warning, and the others share one note. With `is_brief`, that
+    note is not printed, and a short form such as "not for tox (see -v)" is returned for the caller
+    to print. In all other cases the result is None.
+
+    `places` are the user's arguments. If all of them are lock files, nothing is said.
     """
     if all(is_lock(place.name) for place in places):
         return None

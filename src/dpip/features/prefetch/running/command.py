@@ -2,6 +2,7 @@
 
 The command runs as under `dpip run`, but with empty caches, so that each file passes the proxy. The
 proxy notes their URLs, and a wrapper around git notes the repositories (`client/git/wrapper.py`).
+The result is stored as a `Recording`, whose files each later `dpip prefetch` and snapshot includes.
 """
 
 from __future__ import annotations
@@ -71,18 +72,20 @@ def record(
     # The node is checked first: without it, the command would run for nothing.
     node = HomeNode(settings, ensure_current(settings))
     folder, report = Path.cwd(), ProxyReport(is_recording=True)
-    # `uvx tox` fetches tox itself, and so seems to have fetched something, even if tox does not.
+    # Tested before the command creates .tox. An empty result would not reveal reused environments:
+    # `uvx tox` fetches tox itself, even if tox then fetches nothing.
     may_reuse_environments = (folder / ".tox").exists() and may_reuse_tox_environments(command)
     # Looked up first: after the command, starting a Python may run a newly installed package.
     usual_pythons = Pythons(os.environ).candidates_for_command(command)
     with scratch_folder(settings.home) as caches, _output_to_stderr(as_json):
         variables = {name: str(caches / name.lower()) for name in _CACHE_VARIABLES} | _UV_VARIABLES
-        fallback = "nothing is kept"
+        warning_without_node = "nothing is kept"
         exit_code = run_through_node(
-            command, fallback, features, variables=variables, report=report
+            command, warning_without_node, features, variables=variables, report=report
         )
         built = []
-        # Without isolation, a build fetches nothing, and so does not show what it needs.
+        # A source archive that counts as built is taken to need nothing more. But a build without
+        # isolation fetches no build requirements, so its wheel does not count.
         options = possible_installer_options(command)
         if not any(option.name.startswith("no-build-isolation") for option in options):
             built = list(wheels_in(caches))
@@ -166,7 +169,7 @@ def _why_nothing_was_fetched(command: Sequence[str]) -> str:
 
 @contextlib.contextmanager
 def _output_to_stderr(is_wanted: bool) -> Iterator[None]:
-    """Keep standard output free for the JSON."""
+    """If wanted, send the command's standard output to standard error, to keep it out of JSON."""
     saved = os.dup(1)
     try:
         if is_wanted:

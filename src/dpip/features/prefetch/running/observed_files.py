@@ -1,4 +1,8 @@
-"""Finds out what a run has fetched and built: from the proxy's report, and the tools' caches."""
+"""Finds out what a run has fetched and built: from the proxy's report, and the tools' caches.
+
+A *run* is that of `dpip prefetch --build` or `-- COMMAND`. What is found here goes into its
+*recording*, the stored list of what it has fetched (`prefetch/recordings.py`).
+"""
 
 from __future__ import annotations
 
@@ -53,7 +57,7 @@ class SeenPackage(NamedTuple):
     is_from_git: bool = False
 
     def as_tried(self) -> TriedPackage:
-        """Return the package for a recording: without its URL, and without secrets in others."""
+        """Return the package for a recording: without its URL, or secrets in its requirements."""
         requires = (
             replace(requirement, url=bare_url(requirement.url))
             for requirement in self.metadata.requires
@@ -112,7 +116,8 @@ def observed_files(
 ) -> ObservedFiles:
     """Return the archives that the node has sent for `urls`, and store the `repositories`."""
     home = node.settings.home
-    # This query is only a way to wait: the node answers once its relayed pages are in the catalog.
+    # The answer is not needed. The query is a way to wait: the node answers only when the index
+    # pages that it has passed on are in the catalog, in which the files are looked up below.
     node.link.ask(lambda running: queries.proxy_plan(home, running.url, plan_headers(())))
     files, problems = [], []
     with Databases(home) as databases, opened(home) as archives:
@@ -131,7 +136,11 @@ def observed_files(
 
 
 def _stored_for(url: str, catalog: Catalog, by_url: StoredUrls) -> list[RecordedFile]:
-    """Return the stored files that a URL may have led to. Indexes may share a file name."""
+    """Return the stored files that a URL may have led to; several may have the same name.
+
+    The first of these that exists is taken: the file that an index lists under this URL, the
+    archive that is stored by this URL, the indexes' files of this name, any files of this name.
+    """
     filename = archive_at(url).filename
     known = catalog.files_of_all_indexes(project_from_filename(filename) or "")
     stored = [
@@ -158,12 +167,12 @@ def _stored_for(url: str, catalog: Catalog, by_url: StoredUrls) -> list[Recorded
 
 def _listed_file(record: FileRecord, catalog: Catalog) -> RecordedFile:
     """Return a file of an index for a recording. A deleted file counts as yanked."""
+    # The catalog has "" for the node's own index. In a recording, "" would mean no index.
     index = record.index_url.removesuffix(UNVERIFIED) or NODE_INDEX
     file = RecordedFile.named(record.filename, record.sha256 or "", index)
     page = catalog.for_index(record.index_url).project(record.project)
-    if page and any(
-        entry.filename == file.filename and entry.yanked is None for entry in page.files
-    ):
+    entries = page.files if page else ()
+    if any(entry.filename == file.filename and entry.yanked is None for entry in entries):
         return file
     return replace(file, was_yanked=True)
 
@@ -200,7 +209,8 @@ def _store_repositories(
             except DpipError as error:
                 problems.append(f"the git repository {source.plain_url}: {error.message}")
                 continue
-            # A block names the package, and its repository may have another name.
+            # The files are recorded under the package's name, if that can be read, and not under
+            # the repository's. Rules that block a package know only that name.
             name, version = "", ""
             with suppress(DpipError, OSError):
                 project = project_in(repositories.tree(revision))

@@ -26,7 +26,7 @@ def scratch_folder(home: Path) -> Iterator[Path]:
 
     Raises DiskFull and HomeNotWritable.
     """
-    # In the home, which is larger than /tmp. A later command removes what a killed one leaves.
+    # The folder is in dpip's home, which has more room than /tmp.
     parent = Home(home.resolve()).tools
     with contextlib.ExitStack() as stack:
         with disk_errors(parent):
@@ -35,7 +35,9 @@ def scratch_folder(home: Path) -> Iterator[Path]:
                 prefix="dpip-", dir=parent, ignore_cleanup_errors=True
             )
             folder = Path(stack.enter_context(temporary)).resolve()
-            stack.callback(try_lock(folder / IN_USE))
-            # The home may itself be in /tmp, or in a project.
+            # Later commands remove the folders that killed ones have left, but not a locked one.
+            unlock = try_lock(folder / IN_USE)
+            stack.callback(unlock)
+            # The home may itself be in /tmp or in a project, so the tools' search must end here.
             end_searches_at(folder)
         yield folder

@@ -4,6 +4,10 @@ The tool installs a copy of the project twice, each time into a new environment 
 In the first run the node keeps what the tool fetches. In the second the tool's proxy is a port on
 which nobody listens. The node connects as the tool would, so for this command all other machines
 are down, as on a train, while other commands go on using the same node.
+
+The two installs are a *trial*, and its result is stored as a `Recording`. A *task* is the file to
+install, with its Python. Its *plan* has the files that dpip has chosen without running the tool,
+and *doubts* where the tool may need more.
 """
 
 from __future__ import annotations
@@ -105,7 +109,10 @@ class TrialInstall:
     additions: ToolAdditions
 
     def run(self) -> Recording:
-        """Install the project with and without the network. This runs its code, in a copy."""
+        """Install the project with and without the network. This runs its code, in a copy.
+
+        A failure is not raised, but returned in the recording's `trial.failure`.
+        """
         task = self.task
         trial = Trial(task.project.identity, task.needs.digest)
         files: tuple[RecordedFile, ...] = ()
@@ -126,21 +133,22 @@ class TrialInstall:
         archives than the tool, or find a newer release. No further trial would end these doubts, so
         they are recorded as settled.
         """
-        while (trial := recording.trial) and not trial.failure:
+        if recording.trial is None or recording.trial.failure:
+            return recording
+        trial = recording.trial
+        while True:
             task = dataclasses.replace(self.task, recordings=(recording,))
             plan = plan_without_wheels(task, self.node.settings, quiet=quiet)
             sources = set(plan.unbuilt_sources).difference(trial.sources)
             if not (sources and trial.has_everything):
-                newer = [
-                    concern.newer_release for concern in plan.concerns if concern.newer_release
-                ]
-                planned = tuple(sorted(plan.releases))
-                trial = replace(trial, newer_releases=tuple(newer), planned=planned)
-                return replace(recording, trial=trial)
-            # With these sources, the tool's solution replaces dpip's, so the plan changes again.
+                break
+            # Once these builds count as settled, the tool's solution replaces dpip's. That changes
+            # the plan, so it is made again.
             trial = replace(trial, sources=(*trial.sources, *sorted(sources)))
             recording = replace(recording, trial=trial)
-        return recording
+        newer = [concern.newer_release for concern in plan.concerns if concern.newer_release]
+        trial = replace(trial, newer_releases=tuple(newer), planned=tuple(sorted(plan.releases)))
+        return replace(recording, trial=trial)
 
     def _install_twice(self, trial: Trial) -> tuple[Trial, tuple[RecordedFile, ...]]:
         """Install with and without the network; return the completed trial and its files."""
@@ -164,7 +172,8 @@ class TrialInstall:
             trial = replace(trial, without_extras=without_extras)
         if metadata := online.project_metadata:
             trial = replace(trial, package=metadata.name, extras=metadata.extras)
-        if error := self._error_without_network(command, online) or "; ".join(problems):
+        error = self._error_without_network(command, online) or "; ".join(problems)
+        if error:
             trial = replace(trial, failure=f"`{shown}` fails without the network: {error}")
         return trial, files
 
@@ -173,7 +182,7 @@ class TrialInstall:
         runs = [online]
         if online.without_extras:
             runs.append(online.without_extras)
-        # Later plans get the same repositories again, and with the commits that they have then.
+        # Later plans find these repositories by themselves, with the commits that are current then.
         planned = {
             RecordedFile.named(file.filename, "").repository for file in self.plan.other_files
         }
@@ -188,7 +197,8 @@ class TrialInstall:
     def _install_most(self) -> tuple[Sequence[str], _InstallRun, bool]:
         """Install as many extras and groups as possible, with the network.
 
-        Returns the command, its run, and whether it has installed all of them.
+        Returns the command, its run, and whether it has installed all of them. If every command
+        fails, the run is that of the last one.
         """
         requirements = self.task.needs.requirements
         commands = self._commands(requirements.extras if requirements else ())
@@ -196,10 +206,12 @@ class TrialInstall:
             run = self._install(command, {})
             if not run.error:
                 break
+        # Done if dpip has read the extras from the files, or if no installed project shows any.
         if requirements or not run.project_metadata:
             return command, run, command == commands[0] and not self._omits_locked_packages(run)
 
-        # Only now are the extras known, and pip has no option for all of them.
+        # Only the build has shown the extras. pip has no option for all of them, so it may take a
+        # second install that names each.
         widest = self._commands(run.project_metadata.extras)[0]
         if widest in commands:
             return command, run, command == widest and not self._omits_locked_packages(run)
@@ -234,12 +246,14 @@ class TrialInstall:
         """Return why a command fails without the network; None if it succeeds."""
         error = None
         hosts = online.other_hosts - self.task.needs.remote_hosts
-        # An install with `-c URL` is sure to fail offline, and the plan says so. It is not run, so
-        # that the trial still counts for a wheelhouse, which does not need that URL.
+        # With a file that is included by URL, as by `-c URL`, the install is sure to fail offline,
+        # and the plan says so. It is then skipped, so that the trial still counts for a wheelhouse,
+        # which does not need that URL.
         if not self.task.needs.remote_hosts:
             with _without_network() as variables:
                 offline = self._install(command, variables)
-            # Hosts on this machine are never reached through a proxy, so they have answered again.
+            # Success is not enough if a host has still answered. One on this machine does, because
+            # it is never reached through the closed proxy.
             if not (offline.error or offline.other_hosts):
                 return None
             error, hosts = offline.error, hosts | offline.other_hosts
@@ -255,8 +269,10 @@ class TrialInstall:
             environment, caches = work / "environment", work / "cache"
             argv = _command_line(command, environment)
             folder = _copy(self.task, work / "copy")
-            if is_environment_file(path := self.task.project.path):
-                # The mode "x" follows no link that the project may have under this name.
+            path = self.task.project.path
+            if is_environment_file(path):
+                # The reader returns only the file's `pip:` section. The mode "x" follows no link
+                # that the project may have under this name.
                 with (folder / _PIP_SECTION).open("x", encoding="utf-8") as file:
                     file.write(files_of(self.task.project, RemoteIncludes()).text(path))
             create = (str(self.python), "-I", "-m", "venv", "--without-pip", str(environment))
@@ -268,8 +284,10 @@ class TrialInstall:
             of_pip = trial_settings.bring_settings_of_pip(environment)
             variables = {**_isolating_variables(environment, caches), **of_pip, **variables}
             report = ProxyReport(is_recording=True)
-            fallback = "the project is not installed"
-            opening = open_node_session(argv, fallback, variables, report, self.additions)
+            warning_without_node = "the project is not installed"
+            opening = open_node_session(
+                argv, warning_without_node, variables, report, self.additions
+            )
             with contextlib.chdir(folder), opening as session:
                 if session is None:
                     raise NotRunning(f"{command[0]} cannot use the node")
@@ -312,6 +330,8 @@ def _command_line(command: Sequence[str], environment: Path) -> Sequence[str]:
     """Return a command with the path of its program. Raises UsageError."""
     tool, *arguments = command
     if package_tool(command) is PIP:
+        # The new environment has no pip, so another one installs into it. The empty variables make
+        # that dpip's own pip, or one on PATH, rather than that of an active environment.
         python = str(environment.joinpath(*PYTHON))
         return [str(environment_python({})), "-m", tool, "--python", python, *arguments]
     if program := find_program(tool):
@@ -332,10 +352,10 @@ def _isolating_variables(environment: Path, cache: Path) -> dict[str, str]:
         "PIPENV_IGNORE_VIRTUALENVS": "0",
         "PIP_USER": "0",
         "PIP_DISABLE_PIP_VERSION_CHECK": "1",
-        # Nothing is imported from this environment.
+        # Compiling would be wasted, because nothing is imported from this environment.
         "PIP_COMPILE": "0",
         "UV_COMPILE_BYTECODE": "0",
-        # The copy of a worktree still belongs to the user's repository.
+        # The copy of a git worktree still points to the user's repository, which must not change.
         "GIT_OPTIONAL_LOCKS": "0",
         # A project without a repository must not get one from above its copy.
         "GIT_CEILING_DIRECTORIES": str(environment.parent),
@@ -372,11 +392,12 @@ def _reason_in(lines: Sequence[str]) -> str:
 def _copy(task: InstallTask, target: Path) -> Path:
     """Copy the repository of a project; return the folder in which to install.
 
-    Paths may lead to other folders of the repository, and versions may come from its tags.
+    The project's folder is not enough: its paths may lead to other folders, and its version may
+    come from a git tag. A value of `--with` that builds no local project needs no copy.
     """
     folder = working_directory(task.project.path).resolve()
     if task.project.requirement and not task.needs.builds:
-        return folder  # Nothing there is built, and so nothing is changed.
+        return folder
     common_root = _root_to_copy(task, folder)
     size = 0
 
@@ -386,7 +407,7 @@ def _copy(task: InstallTask, target: Path) -> Path:
             path.name
             for path in paths
             if path.name in _NOT_COPIED
-            or path == target.parent
+            or path == target.parent  # The scratch folder, if dpip's home is in the project.
             or is_foreign(path, folder)
             or os.path.isfile(path / VENV_MARKER)  # noqa: PTH113 - this raises nothing
             or not (path.is_symlink() or _can_be_copied(path))

@@ -1,7 +1,10 @@
 """Keeps a trial install from running with other settings than its plan has obeyed.
 
+In a *trial* (`trial.py`), a tool installs a copy of a project. The *plan* is dpip's own choice of
+files for that project, which may have used the settings of both pip and uv.
+
 A tool that does not know the index of a private package asks the public one, and would run a
-stranger's package of that name. All functions raise UsageError if a trial cannot be made safe.
+stranger's package of that name. The functions raise UsageError if a trial cannot be made safe.
 """
 
 from __future__ import annotations
@@ -36,7 +39,11 @@ _DESTINATIONS = ("target", "prefix", "root")
 
 
 def needs_uv_pip(task: InstallTask, node_url: str) -> bool:
-    """Return whether `uv pip` has to take the place of pip in the trial of a file of pip."""
+    """Return whether `uv pip` must replace pip in the trial of a file such as requirements.txt.
+
+    It must if the file was planned for `uv pip`, or needs an index or a source that only uv knows.
+    Raises UsageError if it also needs an index or a setting that only pip knows.
+    """
     indexes, folder = task.needs.indexes, working_directory(task.project.path)
     uv_settings = uv.settings_of_uv_pip(folder, os.environ)
     needed = _indexes_from_settings(indexes, uv_settings, OwnUrls(node_url))
@@ -50,7 +57,7 @@ def needs_uv_pip(task: InstallTask, node_url: str) -> bool:
     explicit = [index for index in indexes.declared if index.is_explicit]
     indexes_of_uv = (index.url for index in (*uv.asked_indexes(uv_settings), *explicit))
     unknown_to_uv = needed.difference(index_roots(indexes_of_uv))
-    # Only uv reads sources. They are for the dependencies of the project, and not for --with.
+    # Only uv reads `tool.uv.sources`. They apply to the project's dependencies, but not to --with.
     sources = ProjectFolder(folder, ProjectFiles()).sourced_names
     has_sources = sources and not task.project.requirement
 
@@ -102,13 +109,14 @@ def bring_settings_of_pip(environment: Path) -> dict[str, str]:
     """Copy the pip.conf of the active environment; return the variables that a trial needs."""
     variables = {}
     for name in filter(os.environ.get, PIP_FILE_VARIABLES):
-        # The trial has another working folder. Unlike a path, a URL has no spaces.
+        # The trial has another working folder, so the paths must become absolute. They are written
+        # as URLs, because pip splits the variable at spaces, which an absolute path may have.
         words = os.environ[name].split()
         variables[name] = " ".join(map(_as_url, words))
     with suppress(PipMissing):
         for path in filter(os.path.isfile, pip_files(os.environ).get("site", ())):
             shutil.copyfile(path, environment / path.name)
-            # The new environment has no pip that dpip could ask for the indexes in there.
+            # The new environment has no pip, so dpip asks this Python's pip about that pip.conf.
             variables[CONFIGURED_PYTHON] = str(environment_python(os.environ))
     return variables
 
@@ -120,7 +128,10 @@ def _as_url(path_or_url: str) -> str:
 
 
 def bring_settings_of_uv(folder: Path, copy: Path, above_copy: Path) -> None:
-    """Let uv find the same settings in the copy of a folder, even if they are above the project."""
+    """Give uv the same settings in the `copy` of a project as it has in the original `folder`.
+
+    A uv.toml that lies above the project, and so was not copied, is put into `above_copy`.
+    """
     for path, settings in uv.settings_of_uv_pip(folder, os.environ).files.items():
         if not settings or settings in uv.settings_of_uv_pip(copy, os.environ).files.values():
             continue
