@@ -1,6 +1,8 @@
 """The checks that need the plans of all projects in a snapshot together. Pure.
 
-One project may bring a release that another project would prefer, but must not get.
+A *task* is one project for one Python and platform, and its *plan* has the releases that its tool
+would choose (`features/prefetch/`). A snapshot offers the releases of all plans to each project. So
+one project may bring a release, such as a yanked one, that another would prefer but must not get.
 """
 
 from __future__ import annotations
@@ -36,9 +38,9 @@ class AllReleases:
         )
 
     def doubts(self, task: InstallTask, plan: Plan) -> Iterator[Concern]:
-        """Yield a doubt for each release that a task may prefer, though its indexes lack it."""
+        """Yield a concern for each release that a task may take, but its indexes do not offer."""
         for release in self._releases:
-            if release.name not in plan.looked_up:
+            if release.name not in plan.looked_up:  # The task's tool asks no index for this name.
                 continue
             why = self._why_not_offered(release, plan)
             if why and _is_newer(release, plan) and _allows(task, release):
@@ -64,7 +66,8 @@ class AllReleases:
         for release in releases:
             for record in filter(None, map(self._record_of.get, release.files)):
                 if project_of(record.project) == release.name:
-                    # Lock files name PyPI even if upstream is a mirror.
+                    # A URL in PyPI's form counts as the node's own index, because lock files name
+                    # PyPI even if upstream is a mirror of it.
                     sources.add(OWN_INDEX if DigestPath.of(record.url) else record.index_url)
         return sources
 
@@ -80,7 +83,7 @@ def _is_newer(release: PlannedPackage, plan: Plan) -> bool:
 
 
 def _allows(task: InstallTask, release: PlannedPackage) -> bool:
-    """Return whether a task resolves its requirements, and these allow a release."""
+    """Return whether a task's requirements allow a release; False if it has none to resolve."""
     if task.needs.requirements is None:
         return False
     given = all_requirements(task.needs.requirements.everything, ())
@@ -89,11 +92,11 @@ def _allows(task: InstallTask, release: PlannedPackage) -> bool:
     )
     with suppress(InvalidSpecifier):
         return SpecifierSet(specifier).contains(release.version, prereleases=True)
-    return True
+    return True  # An invalid specifier rules nothing out.
 
 
 def left_out(task: InstallTask, plan: Plan) -> set[str]:
-    """Return those excluded names that a task would have needed."""
+    """Return those names of `--exclude` that a task would have needed."""
     names = {*plan.left_out, *(package.name for package in task.needs.lock.packages)}
     for recording in task.recordings:
         names.update(file.name for file in recording.files)

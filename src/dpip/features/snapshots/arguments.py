@@ -21,6 +21,7 @@ def is_file(snapshot: str) -> bool:
         raise UsageError(
             f"{snapshot} is not a regular file", hint="save the snapshot to a file, and name that"
         )
+    # With "@", it is CID@GATEWAY-URL, whatever that ends in.
     return path.is_file() or (snapshot.endswith(".car") and "@" not in snapshot)
 
 
@@ -33,9 +34,11 @@ def named_snapshot(snapshot: str) -> Subscription:
                 hint="give the path of the file, or its CID from `dpip snapshot list`",
             )
         with with_file_errors():
-            return Subscription("", root=str(roots_of(Path(snapshot))[0]))
+            public_root = roots_of(Path(snapshot))[0]
+            return Subscription(name="", root=str(public_root))
     with contextlib.suppress(UsageError):
-        if (subscription := Subscription.parse(snapshot)).root:
+        subscription = Subscription.parse(snapshot)
+        if subscription.root:  # It is a CID, and not an IPNS name or a domain.
             return subscription
     raise UsageError(
         f"{snapshot[:200]!r} is neither a file nor the CID of a snapshot",

@@ -89,16 +89,17 @@ async def compare_with_index(
             comparison.not_compared[file.filename] = reason
 
     async def compare_waiting(upstream: ConfiguredIndex) -> None:
+        """Take projects from `waiting` until it is empty. Several of these run at once."""
         while waiting:
             name, of_project = waiting.popitem()
             try:
                 listed = await upstream_files(upstream, name)
             except DpipError as error:
-                # Indexes on object stores deny access to the names that they lack.
+                # In an outage, give up on all waiting projects too. AccessDenied is no outage: an
+                # index on an object store answers so for each name that it lacks.
                 if isinstance(error, UpstreamUnavailable) and not isinstance(error, AccessDenied):
-                    of_project += [
-                        file for files_of_other in waiting.values() for file in files_of_other
-                    ]
+                    for of_other_project in waiting.values():
+                        of_project += of_other_project
                     waiting.clear()
                 comparison.not_compared |= {file.filename: error.message for file in of_project}
             else:
@@ -140,7 +141,7 @@ async def check_private_names(
     new_names = {name for name in names if status_of(routes, name).is_only_upstreams}
     if not new_names:
         return None
-    listed = None
+    listed = None  # It stays None if upstream cannot be asked.
     async with contextlib.aclosing(_upstream_client(settings, databases)) as upstream:
         await upstream.prepare()
         if not settings.offline and await upstream.health.accepts_connections():

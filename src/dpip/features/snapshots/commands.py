@@ -7,7 +7,9 @@
     dpip snapshot list
     dpip snapshot remove shop.car
 
-A snapshot is named by its file or by its CID. The format is in `snapshots/snapshot.py`.
+A snapshot is named by its file or by its CID, also called its *root*. The node *follows* a snapshot
+that is in use, which means that it serves its packages, and a *pin* keeps it in the store. The
+format is in `snapshots/snapshot.py`.
 """
 
 from __future__ import annotations
@@ -15,7 +17,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import sys
-from itertools import takewhile
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -188,8 +189,8 @@ def _use(config: Settings, args: argparse.Namespace) -> None:
     private_root = None
     if is_file(args.snapshot):
         index, pin = _import(config, Path(args.snapshot), args)
-        wanted = Subscription("", root=str(index.root))
-        # Shared before it is followed, so that no server follows a snapshot that it lacks.
+        wanted = Subscription(name="", root=str(index.root))
+        # The team's other servers get the pin first, so that none follows a snapshot that it lacks.
         pin_commands.share(config.home, [pin], quiet=args.quiet)
         private_root = index.private_root
         public = [verified.file for verified in index.public]
@@ -197,14 +198,17 @@ def _use(config: Settings, args: argparse.Namespace) -> None:
     else:
         wanted = named_snapshot(args.snapshot)
         public = _files_if_readable(config, args.snapshot, wanted.root)
-    # A snapshot may be wanted just because the index hangs, and this comparison only warns.
+    # The comparison only warns, so it gets a short time-out: the user may want the snapshot
+    # precisely because the index hangs.
     seconds = min(config.upstream_timeout, config.timeouts.snapshot_comparison)
     comparison = compare_and_warn(
         config._replace(upstream_timeout=seconds), public, quiet=args.quiet
     )
-    order = map(Subscription.parse, following.follow(config, wanted, args))
-    for earlier in takewhile(lambda other: not other.is_same(wanted), order):
-        _warn_if_hidden(config, wanted.root, public, earlier)
+    followed_by_priority = following.follow(config, wanted, args)
+    for followed in map(Subscription.parse, followed_by_priority):
+        if followed.is_same(wanted):
+            break
+        _warn_if_hidden(config, wanted.root, public, earlier=followed)
     following.serve(config, args.serve, f"dpip snapshot use {wanted.root}")
     answer: dict[str, Any] = {
         "root": wanted.root,
@@ -240,7 +244,8 @@ def _with_other_content(
     """Return the names of those files of a snapshot that another one has with different hashes."""
     if not other.root:
         return []
-    # Records of git branches may differ harmlessly: the last import counts.
+    # Files of git repositories are left out. The record of a branch may differ between snapshots
+    # without harm, because the last import counts.
     hashes = {
         file.filename: file.sha256
         for file in files
@@ -253,7 +258,7 @@ def _with_other_content(
         for project in {file.project for file in files}:
             with contextlib.suppress(IpfsError, UpstreamInvalid):
                 folder = theirs.find(project)
-                if not _has_folder(ours, project, folder):
+                if not _has_folder(ours, project, folder):  # Equal folders have equal files.
                     listed += read_page(blocks, theirs.root, project, folder).files
     in_both = [file for file in listed if file.filename in hashes]
     return sorted(file.filename for file in in_both if file.sha256 != hashes[file.filename])
@@ -277,6 +282,7 @@ def _files_if_readable(config: Settings, address: str, root: str) -> list[Snapsh
             confidential.accept(config, blocks, CID.parse(root))
             return files
     except DpipError as error:
+        # A bad or a confidential snapshot is refused. One that only lacks blocks here is not.
         if isinstance(error, BadSnapshot | NotPublic) and not isinstance(error, MissingBlocks):
             raise
         reason = printable(error.message)
@@ -349,7 +355,7 @@ def _check_private(
         for file in private:
             PrivatePackages(databases.state).check_file(file.project, file.filename, file.sha256)
     except FileExists as error:
-        # The usual hint is for the author of a release.
+        # Replace the error's hint, which is meant for somebody who uploads a release.
         raise FileExists(
             f"{path} is not imported: the private package {error.message}",
             hint="the name keeps its content on this node, even after a deletion; use another"

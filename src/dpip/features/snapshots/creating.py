@@ -1,4 +1,14 @@
-"""`dpip snapshot create`: fetches what projects need, and writes it as a snapshot."""
+"""`dpip snapshot create`: fetches what projects need, and writes it as a snapshot.
+
+`features/prefetch/` does the fetching. The terms:
+
+- a *task* is one project for one Python and platform, and its *plan* has the files that it needs;
+- a *guess* is a task for a Python that the project's tool would not choose by itself;
+- *additions* are the files that `dpip prefetch -- COMMAND` has recorded in a folder;
+- *seeds* are the packages that new environments need, such as pip;
+- the *base* of an update is the earlier snapshot that `--since` names;
+- the *closed machine* is the one without a network, for which the snapshot is made.
+"""
 
 from __future__ import annotations
 
@@ -170,7 +180,8 @@ def _check_file_options(args: argparse.Namespace) -> None:
                 f"cannot write {args.output}: it is a directory",
                 hint="name a file; for a folder of packages, add --format wheelhouse",
             )
-        # Most inputs are not named: they are found in a folder, or another file includes them.
+        # The content decides whether the file may be replaced. Comparing its path with the inputs
+        # would miss those that are found in a folder, or that another file includes.
         output.check_replaceable(args.output, "a snapshot", lambda: is_car(args.output))
 
 
@@ -196,6 +207,7 @@ def _create_car(config: Settings, args: argparse.Namespace, claim: FileClaim) ->
                 contents.seeds,
                 is_confidential=is_restricted,
             )
+        # The keys of `outlines` are the roots of the base.
         if base is not None and list(snapshot.roots) == list(base.outlines):
             # Both files would stand for one snapshot, and removing the earlier one would end it.
             raise DpipError(
@@ -259,7 +271,7 @@ def _print_cids(snapshot: Snapshot, answer: Mapping[str, object], args: argparse
     if args.output is None:
         print_result(answer, str(snapshot.root), as_json=args.json)
     else:
-        # The file may be standard output.
+        # Unlike `print_result`, `output.report` allows for a file that is standard output.
         cids = format_cids(snapshot.root, snapshot.private_root)
         output.report(args.output, json.dumps(answer) if args.json else cids)
 
@@ -392,7 +404,7 @@ def _gather(config: Settings, args: argparse.Namespace, claim: FileClaim) -> _Co
     # `targets` are the tasks whose machines the snapshot is made for.
     tasks = read.tasks
     if args.with_python:
-        # Each guess would add a whole Python, or fail for lack of one.
+        # Guesses are left out: each would add a whole Python, or fail if uv offers none.
         tasks = tuple(task for task in tasks if not task.machines.is_guess)
         targets = tasks or read.tasks or _tasks_without_project(request)
         pythons = find_pythons(targets, args.python)
@@ -444,7 +456,7 @@ def _results(
 ) -> list[TaskResult]:
     """Return the result of each task in a snapshot that has all the fetched files."""
     installs = []
-    # A wheelhouse pins each release, so no project can take the release of another.
+    # A wheelhouse pins each release, so no project can take that of another: none is offered.
     offered = AllReleases(FetchedPlans() if args.format == "wheelhouse" else fetched)
     for task, own_plan in zip(tasks, fetched.plans, strict=True):
         plan = own_plan.with_concerns(offered.doubts(task, own_plan))
@@ -458,6 +470,7 @@ def _without_failing_guesses(
 ) -> tuple[InstallTask, ...]:
     """Leave out each guessed Python that would refuse the snapshot, or make its result worse."""
     results = _results(tasks, fetch(tasks, config, claim, quiet=args.quiet), args)
+    # A guess may be as bad as the worst task that is no guess, but never MISSING.
     tolerated = min(report.worst(report.deciding(results)), Status.UNKNOWN)
     failed = {
         task.python: task.machines.python_from
@@ -500,7 +513,8 @@ def _mention_different_pythons(tasks: Sequence[InstallTask]) -> None:
     by_project: dict[str, set[str]] = {}
     for task in tasks:
         by_project.setdefault(str(task.project), set()).add(task.python)
-    if len(set(map(frozenset, by_project.values()))) > 1:
+    distinct_sets = {frozenset(pythons) for pythons in by_project.values()}
+    if len(distinct_sets) > 1:
         listed = [f"{name} ({', '.join(sorted(pythons))})" for name, pythons in by_project.items()]
         names = printable(short_list(listed))
         sys.stderr.write(f"note: each project is covered only for its own Python: {names}\n")
@@ -529,7 +543,7 @@ def _seeds_to_add(
     claim: FileClaim,
     args: argparse.Namespace,
 ) -> list[FileRecord]:
-    """Fetch the seed packages, and return the files that change nothing for the `needed` ones."""
+    """Fetch the seed packages, and return their files that are safe to add to the `needed` ones."""
     machines, excluded = [task.machines for task in targets], frozenset(args.exclude)
     seeds = list(fetch_seeds(machines, config, claim, quiet=args.quiet, excluded=excluded).records)
     with opened(config.home) as archives, Databases(config.home) as databases:
@@ -553,7 +567,8 @@ def _seeds_to_add(
         if seed.filename not in needed_filenames and project_of(seed.project) not in unwanted
     ]
     present = _projects_of([*needed, *seeds]) | excluded
-    if (absent := [name for name in SEEDS if name not in present]) and not args.quiet:
+    absent = [name for name in SEEDS if name not in present]
+    if absent and not args.quiet:
         sys.stderr.write(
             f"note: new environments may need {', '.join(absent)}, which your index does not offer"
             " as public wheels; --with NAME adds one, or says why it cannot\n"
@@ -570,6 +585,7 @@ def _needed_files(
         files = _stored_files(databases, contents.records, with_times=has_cutoff)
         exits = HomeExits(config, databases, archives)
         exits.require_unblocked(contents.records)
+        # A file is private if the home would not give it to whoever carries the snapshot.
         refused = {
             record.sha256
             for record in contents.records
@@ -593,7 +609,7 @@ def _warn_of_old_pythons(tasks: Sequence[InstallTask], *, has_python: bool) -> N
     """Point to a wheelhouse if the closed machine may have no Python that can run dpip."""
     versions = {Version(task.python) for task in tasks}
     if old := sorted(version for version in versions if version < OLDEST_PYTHON):
-        # Whoever brings Python 3.9 along has dpip and uv there.
+        # A user of --with-python probably has dpip and uv on the closed machine already.
         label = "note" if has_python else "warning"
         sys.stderr.write(
             f"{label}: using this snapshot needs dpip, which does not run on Python"
@@ -620,7 +636,8 @@ def _mention_uv(contents: _Contents, args: argparse.Namespace) -> None:
 
 def _mention_other_hosts(tasks: list[InstallTask], records: Sequence[FileRecord]) -> None:
     """Say what a tool would request from other hosts than the server of the closed network."""
-    # Lock files name PyPI even if upstream is a mirror, and a server answers for both.
+    # A URL in PyPI's form (`DigestPath`) is no other host: lock files name PyPI even if upstream
+    # is a mirror, and the server answers for both.
     elsewhere = {
         record.project or record.filename
         for record in records
@@ -654,7 +671,8 @@ def _stored_files(
         file = SnapshotFile(project, record.filename, stored.sha256, stored.size, uploaded)
         namesakes = by_name.setdefault(file.filename, set())
         if uploaded:
-            # A copy from a URL compares equal, but has no upload time.
+            # The set may have this file without an upload time, as from a URL. That one compares
+            # equal, so `add` alone would keep it.
             namesakes.discard(file)
         namesakes.add(file)
     files: set[SnapshotFile] = set()
@@ -671,7 +689,7 @@ def _stored_files(
 
 
 def _named_by_hash(file: SnapshotFile) -> SnapshotFile:
-    """Return a file under a project of its own. On a page, it would be taken for its namesake."""
+    """Rename a file and its project after its hash: one page cannot list two files of one name."""
     project = project_for_hash(file.sha256)
     return replace(file, project=project, filename=f"{project.replace('-', '_')}-0.zip")
 

@@ -8,8 +8,9 @@ An index may have no path but those that its JSON pages list: `dpip snapshot sho
 approval, while a tool that uses a gateway reads the HTML pages, and can ask for any path. Its
 blocks can still carry bytes that no path leads to, as any archive can.
 
-Blocks that the file lacks may be in the home: an update leaves out those of its base. A project
-whose directory is that of an imported base is stored already, so its files are only hashed.
+Blocks that the file lacks may be in the home (dpip's data directory): an *update* leaves out those
+of an earlier snapshot, its *base*. A project whose directory is the same as in an imported base is
+stored already, so its files are only hashed.
 """
 
 from __future__ import annotations
@@ -149,7 +150,7 @@ def verified(
     progress: ShowProgress,
     base: NamedBase | None = None,
 ) -> Iterator[VerifiedIndex]:
-    """Verify a CAR file, and unpack its archives. Those not stored are deleted after the block.
+    """Verify a CAR file, and unpack its archives into a folder that lasts for the `with` block.
 
     The home's private files do not stand in for missing blocks, because a file can name any hash.
     What the file shares with its `base` is only hashed again, if the home has imported that base.
@@ -207,6 +208,7 @@ def _unchanged_projects(
     private_files: PrivateFiles,
 ) -> dict[str, _KnownProject]:
     """Return the public projects that are as in an imported base, and whose archives are intact."""
+    # The base was imported if it has the pin of an import, whose name may have further parts.
     pin_names = archives.pins.names_of(base.root)
     if not any(name.startswith(import_pin(base.root).name) for name in pin_names):
         return {}
@@ -229,14 +231,17 @@ def _unchanged_projects(
             metadata = entries.get(f"{file.filename}.metadata")
             stored = SnapshotFile(name, file.filename, sha256, size)
             listed.append(_ListedFile(stored, entries[file.filename], metadata))
-        else:
+        if len(listed) == len(page.files):
             projects[name] = _KnownProject(directory, listed)
     return projects
 
 
 def _size_if_intact(archives: Archives, sha256: str, filename: str) -> int | None:
     """Return the size of a complete stored file; None if that is missing or damaged."""
-    if archives.find(sha256) is None or (whole := archives.files.find(sha256, filename)) is None:
+    if archives.find(sha256) is None:  # It is not in the block store.
+        return None
+    whole = archives.files.find(sha256, filename)
+    if whole is None:
         return None
     digest = hashlib.sha256()
     with contextlib.suppress(OSError), whole.open() as file:
@@ -320,9 +325,10 @@ def _reading_header(path: Path) -> Iterator[None]:
 
 
 def _with_one_budget(blocks: Blockstore) -> BudgetedBlockstore:
-    """Return a store in which many walks share a budget. A block refills it when first read.
+    """Return a store that limits the work of all reads together. Only a new block allows more.
 
-    Each walk has a budget anyway, but an index could list one costly file under 200,000 names.
+    Reading one file has such a limit anyway, but an index could list one costly file under 200,000
+    names.
     """
     budget, seen = WalkBudget(), set[bytes]()
 
@@ -391,7 +397,7 @@ def _json_page(path: Path | CID, blocks: Blockstore, name: str, entries: dict[st
     """Return the checked JSON page of a project's directory. Call it in `reading_part`."""
     page = decode_json_page(b"".join(unixfs.read(blocks, _entry(entries, JSON_PAGE), 0, MAX_PAGE)))
     if page.status == QUARANTINED:
-        # It would block upstream's files too, which the list of files does not show.
+        # This status would block upstream's files too, and `dpip snapshot show` would not show it.
         raise _forged(path, f"the page of {name} says that the project is quarantined")
     if page.dropped:
         raise UpstreamInvalid("a file has an invalid hash")
@@ -410,7 +416,7 @@ def _files_of_project(
     with reading_part(path, f"the page of {name}"):
         entries = _entries(blocks, directory)
         page, as_html = _json_page(path, blocks, name, entries), _entry(entries, PAGE)
-        # By bytes and not by links, because each tool finds other links in odd HTML.
+        # The HTML is compared byte by byte, because each tool finds other links in odd HTML.
         _check_content(path, f"{name}/{PAGE}", blocks, as_html, encode_html_page(page))
     names = {file.filename for file in page.files}
     names |= {f"{filename}.metadata" for filename in names if filename.endswith(".whl")}
@@ -420,7 +426,8 @@ def _files_of_project(
             cid, sha256 = _entry(entries, file.filename), file.sha256 or ""
             listed = SnapshotFile(name, file.filename, sha256, unixfs.size(blocks, cid))
             if (metadata := entries.get(f"{file.filename}.metadata")) is not None:
-                unixfs.size(blocks, metadata)  # fails for a directory, which could hide files
+                # Called only to raise an error for a directory, which could hide further files.
+                unixfs.size(blocks, metadata)
         yield _ListedFile(listed, cid, metadata)
 
 
@@ -434,7 +441,7 @@ def _entries(blocks: Blockstore, cid: CID) -> dict[str, CID]:
         raise UpstreamInvalid(f"it has more than {MAX_CARRIED_FILES:,} files")
     entries = {link.name: link.cid for link in links}
     if len(entries) < len(links):
-        # A gateway might serve the one that was not checked.
+        # Only one entry of that name would be checked, and a gateway might serve the other.
         raise UpstreamInvalid("its directory has a name twice")
     return entries
 
@@ -496,7 +503,7 @@ def _unpack_all(path: Path, index: VerifiedIndex, folder: Path, progress: ShowPr
 def _store_archive(archives: Archives, catalog: Catalog, archive: VerifiedFile) -> None:
     """Move a verified archive into the home. Raises DiskFull and HomeNotWritable."""
     file = archive.file
-    if archive.path.exists():
+    if archive.path.exists():  # It is gone if the same content was stored under another name.
         with disk_errors(archive.path):
             archives.files.put(archive.path, file.sha256, file.filename)
     record = ArchiveRecord(
@@ -507,7 +514,7 @@ def _store_archive(archives: Archives, catalog: Catalog, archive: VerifiedFile) 
         origin="snapshot",
         stored_at=time.time(),
     )
-    # Commands look for a repository in the store, where no page has to list it.
+    # The archive of a git repository gets a file record too, so that it is found without a page.
     is_repository = is_repository_archive(file.project, file.filename)
     unlisted = record_on_disk(file.sha256, file.filename) if is_repository else None
     catalog.put_archive(record, unlisted, is_from_url=False).result()
@@ -521,17 +528,19 @@ def store_index(
     progress: ShowProgress,
 ) -> None:
     """Store and pin the public index of a CAR file. Raises the errors of the content store."""
-    new, stored = index.new_public, index.skipped_blocks()
+    new = index.new_public
+    stored = index.skipped_blocks()  # The blocks that the last step need not copy.
     total, done = sum(verified.file.size for verified in new), 0
     archives.claims.add(verified.file.filename for verified in index.public)
     for verified in new:
         progress(total, done)
         _store_archive(archives, catalog, verified)
         archive = archives.add(verified.file.sha256, split=False)
+        # Make the stored file readable under its CID in the index, in place of copying its blocks.
         with contextlib.suppress(OtherContent, LimitExceeded):
             archives.add_alias(archive, verified.cid, index.blocks)
             stored.add(verified.cid.multihash)
         done += verified.file.size
-    # The pages, and the leaves of archives that cannot be made from the complete file.
+    # Copy all other blocks: the pages, and those of the archives for which `add_alias` has failed.
     archives.store.put(walk(index.blocks, index.root, stored))
     archives.pins.add(index.root, pin.name)

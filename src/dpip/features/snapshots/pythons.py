@@ -1,7 +1,10 @@
 """`--with-python`: finds the archives that uv would download for the Pythons of a snapshot.
 
 dpip manages no Pythons. It asks uv for a URL, and carries that file like any archive by URL. On the
-closed machine, uv compares it with the hash that is built into uv, and installs it.
+machine without a network, uv compares it with the hash that is built into uv, and installs it.
+
+A *task* is one project for one Python and platform (`InstallTask`). Each archive becomes a further
+task, which only downloads it.
 """
 
 from __future__ import annotations
@@ -90,7 +93,7 @@ def find_pythons(tasks: Sequence[InstallTask], chosen: Sequence[str]) -> PythonD
         )
     downloads = cache(lambda version: _downloads(uv, version))
     by_url: dict[str, InstallTask] = {}
-    # Requirements on the command line have the Pythons of the projects, if there are any.
+    # The tasks of `--with` only repeat the Pythons of the projects, so they count only without any.
     of_projects = [task for task in tasks if not task.project.requirement]
     for task in of_projects or tasks:
         for version in _versions_for(task, chosen):
@@ -101,7 +104,10 @@ def find_pythons(tasks: Sequence[InstallTask], chosen: Sequence[str]) -> PythonD
 
 
 def _versions_for(task: InstallTask, chosen: Sequence[str]) -> list[str]:
-    """Return what to ask uv for: "3.13" means its newest release, unless somebody names one."""
+    """Return the versions to ask uv for: the task's own, such as "3.13", for its newest release.
+
+    Exact ones such as "3.13.2" in `--python`, UV_PYTHON or .python-version take its place.
+    """
     named = (*chosen, os.environ.get("UV_PYTHON"), in_version_file(task.project.folder))
     exact = [
         version
@@ -112,23 +118,27 @@ def _versions_for(task: InstallTask, chosen: Sequence[str]) -> list[str]:
 
 
 def _url_for(task: InstallTask, version: str, downloads: Sequence[_Download]) -> str:
-    """Return the URL of the newest download for a task's platform. Raises PythonNotFound."""
-    allowed = projects.read(task.project.path).python
-    # uv lists the newest first. The stable sort puts those that the project allows before the rest.
-    for download in sorted(downloads, key=lambda download: not allowed.includes(download.version)):
-        if not _is_for(download, task.target):
-            continue
-        if not (index_root(download.url) and PythonArchive.parse(filename_in(download.url))):
-            raise PythonNotFound(
-                f"uv gets Python {version} from {download.url}, which is not an"
-                " `install_only` archive of python-build-standalone on a web server",
-                hint="copy that file yourself, and leave out --with-python",
-            )
-        return download.url
-    raise PythonNotFound(
-        f"uv has no download of Python {version} for {platforms.platform_of(task.target)}",
-        hint="see `uv python list --all-platforms --all-versions`; a newer uv knows newer Pythons",
-    )
+    """Return the URL of the newest download for a task's platform. Raises PythonNotFound.
+
+    Versions that the project's requires-python allows are preferred.
+    """
+    pythons = projects.read(task.project.path).python
+    fitting = [download for download in downloads if _is_for(download, task.target)]
+    if not fitting:
+        raise PythonNotFound(
+            f"uv has no download of Python {version} for {platforms.platform_of(task.target)}",
+            hint="see `uv python list --all-platforms --all-versions`; a newer uv knows newer"
+            " Pythons",
+        )
+    allowed = [download for download in fitting if pythons.includes(download.version)]
+    url = (allowed or fitting)[0].url  # uv lists the newest first.
+    if not (index_root(url) and PythonArchive.parse(filename_in(url))):
+        raise PythonNotFound(
+            f"uv gets Python {version} from {url}, which is not an"
+            " `install_only` archive of python-build-standalone on a web server",
+            hint="copy that file yourself, and leave out --with-python",
+        )
+    return url
 
 
 def _is_for(download: _Download, target: Target) -> bool:
@@ -154,7 +164,8 @@ def _version_of_uv(uv: str) -> str | None:
 
 def _downloads(uv: str, version: str) -> list[_Download]:
     """Return the archives of a version of Python that uv offers, for all platforms."""
-    # The project's settings may name a mirror. They may also name any folder as uv's cache.
+    # With --directory, uv reads the project's settings, which may name a mirror. --no-cache keeps
+    # it from writing to whichever folder they name as its cache.
     project = ("--directory", str(Path.cwd()), "--no-cache")
     printed = _run_uv(uv, *_LIST_ARGUMENTS, *project, "--output-format", "json", version)
     try:
@@ -165,12 +176,13 @@ def _downloads(uv: str, version: str) -> list[_Download]:
 
 def _run_uv(uv: str, *arguments: str) -> str:
     """Return what uv prints. Raises PythonNotFound."""
-    # Whether uv may download a Python for this machine says nothing about the closed one.
+    # This overrides a setting that forbids downloads here: they are listed for another machine.
     environ = {**os.environ, "UV_PYTHON_DOWNLOADS": "manual"}
     try:
         done = subprocess.run(
             [uv, *arguments],
-            # A file in the current folder can make a shim of asdf run any program.
+            # Not in the project's folder: if uv is a shim of asdf, a file there could make it run
+            # any program.
             cwd=Path(uv).anchor,
             env=environ,
             stdin=subprocess.DEVNULL,

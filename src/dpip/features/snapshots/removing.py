@@ -1,8 +1,8 @@
 """`dpip snapshot remove`: stop using a snapshot, unless another one in use has the same packages.
 
-Files that differ only in their private packages have one public root, which the home follows once.
-Each imported file pins that root under a name of its own (`import_pin`), and the root is given up
-with the last of those pins.
+The *root* of a snapshot is the CID of its public packages, and a *pin* keeps it in the store. Files
+that differ only in their private packages have the same root. So each imported file pins that root
+under a name of its own (`import_pin`), and the root is given up with the last of those pins.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
     from dpip.store.catalog.catalog import Catalog
 
 _PRIVATE_FILES = "private files of "
-"""The prefix of the catalog's marks that list the private files of an import. It is stored."""
+"""Begins the key under which the catalog lists the private files of an import. Do not change it."""
 
 
 def remove_snapshot(config: Settings, args: argparse.Namespace) -> None:
@@ -69,6 +69,7 @@ def _named_pin(argument: str, imports: Sequence[ContentPin]) -> ContentPin:
         with with_file_errors():
             return pin_of_file(Path(argument))
     matching = [pin for pin in imports if pin.cid == root or private_root_in(pin) == str(root)]
+    # A whole snapshot without private packages has no other CID, so this one names it exactly.
     if not matching or import_pin(root) in matching:
         return import_pin(root)
     if len(matching) > 1:
@@ -92,11 +93,11 @@ def _give_up_root(config: Settings, last: ContentPin) -> bool:
 
     `last` is the only pin of an import that their root still has.
     """
-    subscription = Subscription("", root=str(last.cid))
+    subscription = Subscription(name="", root=str(last.cid))
     was_used = any(map(subscription.is_same, following.followed(config)))
     if was_used:
         following.unfollow(config, subscription)
-    # An import that was interrupted, or a restored database, has the pin without the setting.
+    # Unpin it even if it was not followed, as after an interrupted import or a restored database.
     was_kept = _unpin(config, [ContentPin(last.cid, PIN), last])
     if was_kept:
         kubo.update_daemon(config, f"the snapshot {subscription.root} is removed from this node")
@@ -122,7 +123,7 @@ def _mention_others(named: ContentPin, others: Sequence[ContentPin], *, is_remov
             " the same ones"
         )
         return
-    # This is also the case for a file that was imported before each file had a pin of its own.
+    # The named file has no pin. It may be in use all the same, if an earlier dpip has imported it.
     other = private_root_in(others[0]) or named.cid
     sys.stderr.write(
         "warning: nothing is removed: a snapshot in use has the same public packages, and it may be"

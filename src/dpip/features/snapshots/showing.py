@@ -1,5 +1,6 @@
 """`dpip snapshot show`: check a snapshot, and list its files, or what an update changes.
 
+An *update* is a file that leaves out what an earlier snapshot has, its *base* (`updates.py`).
 `dpip snapshot use` makes the same checks, except for what an earlier import has checked.
 """
 
@@ -112,7 +113,7 @@ def _check_file(
         ):
             public = [listed.file for listed in index.public]
             private = [listed.file for listed in index.private]
-    except MissingBase:
+    except MissingBase:  # Only an update raises this, so the function returns just below.
         sys.stderr.write(
             "note: the file is intact, but its base is not stored here; its packages are checked"
             " against their hashes when it is imported\n"
@@ -145,7 +146,7 @@ def verified_file(
         except MissingBlocks as missing:
             if (update := read_update(path)) is None:
                 raise
-            if archives.pins.names_of(update.base.root):
+            if archives.pins.names_of(update.base.root):  # The base is stored here.
                 missing.hint = (
                     "copy the file again; if the base has that part, its stored copy is lost or"
                     f" damaged, so run `dpip snapshot use` with the base again: {update.base.root}"
@@ -207,6 +208,6 @@ def _cells(file: SnapshotFile, is_private: bool) -> tuple[str, str, str]:
     """Return the row of a file in the table: its name, its size, and whether it is private."""
     name = file.filename
     if not is_distribution_of(name, file.project):
-        # The name hides the project, which may become a private one.
+        # The file's name does not show its project, which an import may turn into a private one.
         name = f"{file.project}/{name}"
     return printable(name), format_size(file.size), "private" if is_private else ""

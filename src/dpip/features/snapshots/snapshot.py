@@ -11,8 +11,9 @@ what the files themselves say. Upload times, yanks and serials are left out: the
 mirrors, and change over the years. The exception is a project with `exclude-newer`: uv and pdm
 would choose no file without an upload time, so its snapshot has them.
 
-A file with a snapshot is a CAR. If it has private packages, they are a second index, under a second
-root. The blocks of that index never enter the block store, from which peers and gateways read.
+A file with a snapshot is a CAR, the archive format of IPFS. If it has private packages, they are a
+second index, under a second root CID. The blocks of that index never enter the block store, from
+which peers and gateways read.
 """
 
 from __future__ import annotations
@@ -90,7 +91,7 @@ def make_snapshot(
     total, done = sum(file.size for file in (*public, *private)), 0
     for file in (*public, *private):
         progress(total, done)
-        # Splitting saves space, but takes ten times as long.
+        # Splitting an archive into chunks would save space, but take ten times as long.
         archives.add(file.sha256, split=False)
         done += file.size
     buffered, memory = BufferedBlockstore(archives.store), MemoryBlockstore()
@@ -167,7 +168,8 @@ def _page_entry(archives: Archives, file: SnapshotFile) -> tuple[File, tree.Publ
         upload_time=file.upload_time,
         core_metadata=metadata_hash,
     )
-    # In this layout, `--since` can leave out the members that an earlier snapshot has.
+    # Under this CID, the archive's blocks follow the files in it. So `--since` can leave out the
+    # files that an earlier snapshot has.
     cid = archives.member_cid(archive)
     return entry, tree.PublishedFile(cid, tsize(archives, archive, cid), metadata_file)
 
@@ -208,7 +210,7 @@ def write_car(
     def blocks() -> Iterator[Block]:
         for root in snapshot.roots:
             yield from walk(store, root, seen)
-        in_file = seen.difference(known)
+        in_file = seen.difference(known)  # `walk` has added each written block to `seen`.
         yield from (block for block in appendix if block.cid.multihash not in in_file)
 
     written = 0

@@ -1,7 +1,8 @@
 """What the snapshots of a home offer, read without a node: for `dpip prefetch --check`.
 
-A node puts the pages of a snapshot into its catalog only when a tool asks for them. These are the
-files with which it would answer (`fallback_files.py`).
+A node puts the pages of a snapshot into its catalog only when a tool asks for them. So this module
+reads the snapshots themselves, to find the files with which the node would answer
+(`fallback_files.py`).
 """
 
 from __future__ import annotations
@@ -41,9 +42,11 @@ class StoredSnapshots:
     files_of: Callable[[str], Sequence[File]]
     """Returns the files that the snapshots have of a project."""
     is_mirror: bool
+    """Whether the home is set up as a mirror."""
     has_other_indexes: bool
     """Whether the home also follows indexes by name, whose files are not known here."""
     has_any: bool = True
+    """Whether the home uses any snapshot."""
     for_other_hosts: StoredSnapshots | None = None
     """The snapshots that also stand in for other hosts. An imported mirror does not."""
 
@@ -55,7 +58,7 @@ class StoredSnapshots:
         listed = [file.filename for file in page.files]
         page = rules.with_added(page, rules.of_other_releases(page.name, files, listed))
         if self.is_mirror:
-            # As in `SnapshotFilter`: the mirror's rules may be why a file is not on the page.
+            # Like `SnapshotFilter`, add no more: the mirror's rules may have kept a file off.
             return page
         stored = catalog.stored_keys({file.sha256 for file in page.files if file.sha256})
         added = rules.for_request(page, files, with_local=True, stored_in_outage=stored)
@@ -69,7 +72,7 @@ def open_snapshots(settings: Settings) -> Iterator[StoredSnapshots]:
     followed = [Subscription.parse(text) for text in settings.followed_indexes]
     snapshots = [index for index in followed if index.root]
     has_other_indexes = len(snapshots) < len(followed)
-    snapshots += [Subscription("", root=root) for root in team_snapshots(settings)]
+    snapshots += [Subscription(name="", root=root) for root in team_snapshots(settings)]
     if not snapshots:
         yield StoredSnapshots(
             lambda _: (), is_mirror=False, has_other_indexes=has_other_indexes, has_any=False
@@ -81,11 +84,14 @@ def open_snapshots(settings: Settings) -> Iterator[StoredSnapshots]:
         seeds_in = cache(partial(seeds_of, blocks))
 
         def files_of(snapshots: Sequence[Subscription], name: str) -> list[File]:
+            """Return a project's files in some snapshots; for a private one, its uploads."""
             source = routes.source_of(name)
-            if source == PRIVATE and (uploads := PrivatePackages(databases.state).project(name)):
-                return list(uploads.files)
-            if source == TEAM and (of_team := databases.catalog.project(name)):
-                return list(of_team.files)
+            if source == PRIVATE:
+                uploads = PrivatePackages(databases.state).project(name)
+                return list(uploads.files) if uploads else []
+            if source == TEAM:
+                of_team = databases.catalog.project(name)
+                return list(of_team.files) if of_team else []
             if source != DEFAULT_SOURCE:
                 return []
             files: list[File] = []
@@ -94,9 +100,10 @@ def open_snapshots(settings: Settings) -> Iterator[StoredSnapshots]:
                 with suppress(IpfsError, UpstreamInvalid):
                     root = CID.parse(snapshot.root)
                     folder = folders_in(root).find(name)
-                    # With --only, even a page that cannot be read hides the later snapshots.
                     with suppress(IpfsError, UpstreamInvalid):
                         files += read_page(blocks, root, name, folder).files
+                    # With --only, it hides the later snapshots, even if its page cannot be read.
+                    # A project that it has only for new environments (a seed) hides nothing.
                     if snapshot.only and name not in seeds_in(root):
                         break
             return files

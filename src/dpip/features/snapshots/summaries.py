@@ -24,7 +24,7 @@ def format_cids(root: CID | str, private_root: CID | None) -> str:
 
 
 def print_label_of_cids(private_root: CID | None) -> None:
-    """Say on standard error what the lines of `format_cids` are, which scripts read."""
+    """Print a label for `format_cids`, on standard error so that scripts read only the CIDs."""
     label = "The CIDs of its public and of its private packages" if private_root else "Its CID"
     sys.stderr.write(f"{label}:\n")
 
@@ -52,8 +52,10 @@ def names_of(files: Iterable[SnapshotFile]) -> str:
 
 def mention_pythons(files: Iterable[SnapshotFile]) -> None:
     """Say how to install the Pythons in a snapshot. Left to itself, uv may choose a newer one."""
-    if versions := sorted({python_version_in(file.filename) for file in files} - {""}):
-        command = f"dpip run -- uv python install {' '.join(versions)}"
+    versions = {python_version_in(file.filename) for file in files}
+    versions.discard("")  # It stands for the files that are no Python.
+    if versions:
+        command = f"dpip run -- uv python install {' '.join(sorted(versions))}"
         sys.stderr.write(f"It has Python itself, which `{command}` installs\n")
 
 

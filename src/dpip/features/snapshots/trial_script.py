@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 def how_to_try_file(installs: Sequence[TaskResult], args: argparse.Namespace) -> Iterator[str]:
     """Yield the lines that install the first project from nothing but the written file."""
     readable = [install.task for install in installs if install.has_known_dependencies]
+    # Leave out the tasks that are no project: downloads of Python, and recorded commands.
     tasks = [task for task in readable if not (task.downloads or task.project.is_additions)]
     if not (tasks and args.output and args.output.is_file()):
         return
@@ -66,11 +67,12 @@ def _setup_lines(tool: Tool) -> Iterator[str]:
 
 
 def _import_lines(args: argparse.Namespace) -> Iterator[str]:
-    """Yield the lines that import the written file, after its base if it is an update."""
+    """Yield the lines that import the written file, after the earlier snapshot of `--since`."""
     use = "dpip snapshot use"
     if args.include_private:
         use += " --include-private"
     if args.since:
+        # A CID names no file, and an update needs earlier ones. The user has to fill those in.
         if not is_file(args.since) or read_update(Path(args.since)):
             yield f"{use} EARLIER.car  # the whole snapshot, and each update since"
         if is_file(args.since):
@@ -92,11 +94,11 @@ def _install_line(project: LocalProject, tool: Tool) -> str:
     if project.requirement:
         command: tuple[str, ...] = ("pip", "install", hide_secrets(project.requirement))
     else:
-        command = project.install_commands()[-1]
+        command = project.install_commands()[-1]  # The last one is the plainest.
     if tool is PIP:
-        # The new environment may have no pip, and `dpip install` needs none.
+        # `dpip install` replaces `pip install`, because the new environment may have no pip.
         return shlex.join(("dpip", *command[1:]))
     if tool is UV and project.path.name == tool.lock_name:
-        # Otherwise uv would update an outdated lock file, and hide what fails behind the gap.
+        # Otherwise uv would update an outdated lock file, and hide that it fails without a network.
         command = (*command, "--locked")
     return shlex.join(("dpip", "run", "--", *command))

@@ -1,9 +1,11 @@
 """Updates: files with a snapshot that leave out the blocks of an earlier one, their *base*.
 
-An update has the roots of the whole snapshot, and so the same CIDs. Its private packages are always
-complete, because the block store of the closed machine has none of theirs.
+An update has the same *roots* as the whole snapshot: the CID of the public packages, and that of
+the private ones if there are any. Its private packages are always complete, because an import does
+not keep their blocks.
 
-So that an update can be reviewed, and be the next base, without its own base, it ends with:
+Somebody who lacks the base must be able to review an update, or to use it as the next base. So an
+update ends with:
 
 - the *outlines* of both snapshots: their directories and JSON pages, which list all files;
 - a block of JSON, `{"base": [CID, ...]}`, with the roots of the base.
@@ -125,6 +127,7 @@ def _read_base(name: Path | CID, blocks: Blockstore, roots: Sequence[CID]) -> Up
 def _outline(name: Path | CID, blocks: Blockstore, root: CID) -> list[Block]:
     """Return the blocks that list the files of a snapshot: its directories and JSON pages."""
     read: list[Block] = []
+    # The files are not needed, only the blocks that are read to list them.
     files_on_pages(name, ObservedBlockstore(blocks, read.append), root)
     return read
 
@@ -133,7 +136,8 @@ def write_update(
     snapshot: Snapshot, base: UpdateBase, file: BinaryIO, progress: ShowProgress
 ) -> int:
     """Write a snapshot without the blocks of its base; return the number of bytes written."""
-    # A file without private packages is not kept secret, so it must not name those of its base.
+    # The base's private root is named only if the snapshot has one too. A file without private
+    # packages is not kept secret, so it must not list those of its base.
     base_roots = list(base.outlines)[: len(snapshot.roots)]
     outlines = [_outline(root, snapshot.blocks, root) for root in snapshot.roots]
     outlines += [base.outlines[root] for root in base_roots]
@@ -193,5 +197,5 @@ def _listing(path: Path, blocks: Blockstore, roots: Sequence[CID]) -> SnapshotLi
 def check_blocks(path: Path) -> None:
     """Check each block of a file against its CID. Raises BadSnapshot and OSError."""
     with path.open("rb") as source, reading_part(path, "a block"):
-        for _ in car.read(source):
+        for _ in car.read(source):  # Reading a block checks it.
             pass

@@ -1,7 +1,15 @@
 """Turns the verdicts on the projects of a snapshot into its refusal, or into warnings.
 
-Behind an air gap, a fault shows only after the transfer. So the three verdicts look different, and
-`stored` comes with no warning that people would learn to ignore.
+On a machine without a network, a fault shows only after the transfer. So what is known to be
+missing refuses the snapshot, what may be missing gets a warning, and all else gets none.
+
+The terms are those of `features/prefetch/`:
+
+- a *task* is one project for one Python and platform, and `installs` are tasks with their verdicts;
+- a *verdict* has *concerns*: *problems* are known to break the install, and *doubts* may;
+- a *trial* is a real install by `dpip prefetch --build`, which shows what builds need;
+- a *recording* lists the files that a trial or `dpip prefetch -- COMMAND` has fetched;
+- *additions* are the recordings of such commands, as a task of their own.
 """
 
 from __future__ import annotations
@@ -39,9 +47,11 @@ class IncompleteSnapshot(DpipError):
 def refuse_if_incomplete(
     installs: Sequence[TaskResult], *, has_store_failed: bool, mirror_hint: str | None = None
 ) -> None:
-    """Raise IncompleteSnapshot, unless only some of the found files have hidden dependencies.
+    """Raise IncompleteSnapshot if an install has a problem, or may get a wrong release.
 
-    A search also finds files that nobody installs, such as a setup.py beside the requirements.
+    One problem is tolerated: dependencies that dpip cannot read, in a file that the user has not
+    named, if another file could be read. A search also finds files that nobody installs, such as a
+    setup.py beside the requirements.
     """
     has_read_any = any(
         install.has_known_dependencies and not install.task.downloads for install in installs
@@ -50,7 +60,8 @@ def refuse_if_incomplete(
     for task, _, verdict in installs:
         for concern in verdict.problems:
             is_hidden = concern.kind is ConcernKind.HIDDEN_DEPENDENCIES
-            if not is_hidden or task.project.is_named or not has_read_any:
+            is_tolerated = is_hidden and not task.project.is_named and has_read_any
+            if not is_tolerated:
                 problems.append((task, concern))
     if not problems:
         _refuse_wrong_releases(installs)
@@ -104,8 +115,7 @@ def _hints_about_builds(problems: Sequence[tuple[InstallTask, Concern]]) -> list
     for task, concern in problems:
         if not concern.needs_build:
             continue
-        # The resolver names no remedy, as for a source archive at a URL.
-        if not concern.remedy:
+        if not concern.remedy:  # The resolver gives none, as for a source archive at a URL.
             command = task.project.build_command([task.python])
             hints.append(f"`{command}` finds the dependencies, by running their code")
         platform = platform_of(task.target)
@@ -139,6 +149,7 @@ def warnings(installs: Sequence[TaskResult], request: PrefetchRequest) -> Iterat
     """Yield the messages for a snapshot that is made although something is missing or unknown."""
     hidden, doubts, risks = [], [], []
     for task, _, verdict in installs:
+        # The only problems that `refuse_if_incomplete` lets pass are unreadable dependencies.
         hidden += [(task, concern) for concern in verdict.problems]
         for concern in verdict.doubts:
             if concern.kind in {ConcernKind.OTHER_MACHINES, ConcernKind.MAY_BE_BLOCKED}:
@@ -197,14 +208,15 @@ def _needs_trial(install: TaskResult) -> bool:
 def _places_of(
     tasks: Sequence[InstallTask], installs: Sequence[TaskResult], request: PrefetchRequest
 ) -> Sequence[Path]:
-    """Return the arguments that select some tasks. The code of other projects need not run."""
+    """Return the paths to give `--build` for some tasks, so that no other project's code runs.
+
+    These are the user's own arguments, unless they include further files.
+    """
     if any(task.project.requirement for task in tasks):
         return request.places  # All projects together decide the Pythons for --with.
     paths = list(dict.fromkeys(task.project.path for task in tasks))
-    for task, _, _ in installs:
-        if _is_of_file(task) and task.project.path not in paths:
-            return paths
-    return request.places
+    all_paths = {install.task.project.path for install in installs if _is_of_file(install.task)}
+    return request.places if all_paths.issubset(paths) else paths
 
 
 def _advice_to_record(installs: Sequence[TaskResult]) -> str:
@@ -238,13 +250,13 @@ def _advice_to_build(
 
 
 def _can_be_tried(task: InstallTask) -> bool:
-    """Return whether `--build` may install all of a task."""
+    """Return whether `--build` may install all of a task, to judge by its earlier trials."""
     for recording in filter(task.has_platform_and_python_of, task.recordings):
         trial = recording.trial
         if trial is None or trial.has_everything:
             continue
         if trial.command:
-            return False  # The project's extras exclude each other.
+            return False  # It has succeeded, but not with all extras: they exclude each other.
         if task.excluded or is_environment_file(task.project.path):
             # The trial has failed, perhaps for lack of an excluded package or one of conda.
             return False

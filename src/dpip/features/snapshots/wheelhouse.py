@@ -9,7 +9,11 @@ A requirements file lists all that gets installed, and is used with `--no-deps`.
 nothing: it follows no URL in a package's metadata, and cannot disagree with a lock file that has
 overrides. The other files are for pip's builds, and for what else the user installs by name.
 
-`wheelhouse_folder.py` writes all this to disk.
+`wheelhouse_folder.py` writes all this to disk, for the *closed machine*, which has no network.
+
+From `features/prefetch/`: a *task* is one project for one Python and platform, and its *plan* has
+the packages that it needs, in *sets* that are installed together. *Additions* are the files that
+`dpip prefetch -- COMMAND` has recorded.
 """
 
 from __future__ import annotations
@@ -183,14 +187,19 @@ class Wheelhouse:
                 if file.packages.is_production and file.source_archives != built:
                     needed = ", ".join(file.source_archives) or "none"
                     yield f"note: of those, {file.name} needs {needed}"
-        if (local or built) and (unmet := sorted(set(self._unmet_build_constraints()))):
+        if not (local or built):
+            return  # The closed machine builds nothing.
+        if unmet := sorted(set(self._unmet_build_constraints())):
             yield (
                 "warning: give pip your build constraints on the closed machine too, because the"
                 f" wheelhouse also has releases that do not meet them: {', '.join(unmet)}"
             )
 
     def _without_production_file(self) -> Iterator[str]:
-        """Name the projects of which a trial has shown the packages, but not their groups."""
+        """Yield a note for each project that has no lock file, and so no file for production.
+
+        Its packages are known only from `dpip prefetch --build`, which does not tell their groups.
+        """
         for install in self.installs:
             needs = install.task.needs
             if needs.builds or needs.requirements or not install.has_known_dependencies:
@@ -231,7 +240,7 @@ def lay_out(
     user may not read. Raises NotForWheelhouse.
     """
     _refuse_repositories(records, installs)
-    # Additions have no sets: they may be of several environments, which differ.
+    # Each set gets a requirements file. Additions have none: they may be of several environments.
     sets = [
         (install.task, package_set)
         for install in installs
@@ -288,7 +297,7 @@ def _refuse_repositories(records: Iterable[FileRecord], installs: Iterable[TaskR
 
 
 def _version_of(package: PlannedPackage) -> str:
-    """Return the valid version of a package. Raises NotForWheelhouse."""
+    """Return a package's version, or else that in the name of a file. Raises NotForWheelhouse."""
     releases = filter(None, (release_of(file.filename) for file in package.files))
     of_files = [file_version for _, file_version in releases]
     version = parse_version(package.version) or next(iter(of_files), None)
@@ -298,7 +307,7 @@ def _version_of(package: PlannedPackage) -> str:
             hint=f"leave it out with --exclude {package.name}, and bring a wheel of it",
         )
     if len(set(of_files)) == 1 and parse_version(of_files[0].public) == version:
-        # For a wheel at a URL, pdm.lock says 2.0 although the file has the version 2.0+cpu.
+        # The file's version wins: for a wheel at a URL, pdm.lock says 2.0 where that is 2.0+cpu.
         return str(of_files[0])
     return str(version)
 
@@ -389,7 +398,8 @@ def _file_names(
     sets: Sequence[tuple[InstallTask, PackageSet]], left_out: set[LocalProject]
 ) -> list[str]:
     """Return a name for each requirements file, with the parts in which they differ."""
-    # The file for docs/ must not pass for that of the application, if that was not read.
+    # Projects that are `left_out` count too. If only docs/ could be read, its file must not be a
+    # plain requirements.txt, which would pass for that of the application.
     projects = left_out | {task.project for task, _ in sets if not task.project.requirement}
     pythons = {task.python for task, _ in sets}
     systems = {platform_of(task.target) for task, _ in sets}

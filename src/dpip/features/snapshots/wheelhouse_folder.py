@@ -49,13 +49,14 @@ _CLUTTER = re.compile(
 def check_folder(folder: Path) -> None:
     """Raise OutputNotWritable unless a wheelhouse can be written to a folder."""
     try:
-        _earlier_files(folder)
+        _earlier_files(folder)  # Only its errors matter here.
     except OutputNotWritable:
+        # Another command may have been moving its files in. So check again while holding the lock,
+        # unless that cannot be taken.
         if not os.access(folder, os.W_OK | os.X_OK) or not folder.is_dir():
             raise
         if os.path.lexists(folder / _LOCK) and not (folder / _LOCK).is_file():
             raise
-        # Another command may have been moving its files in.
         with _write_errors(folder), _locked(folder):
             _earlier_files(folder)
 
@@ -73,7 +74,7 @@ def _earlier_files(folder: Path) -> list[Path]:
             raise OutputNotWritable(f"cannot write a wheelhouse to {folder}: it is not a directory")
         output.refuse_planted_path(folder)
         output.refuse_planted_path(folder.resolve())
-        # After a crash while files were moved, the folder has some of the old and some of the new.
+        # Both lists count: a crash in `_move_in` leaves some old files and some new ones.
         written: set[str] = set()
         for hash_list in (folder / WHEELHOUSE_LIST, folder / _STAGING / WHEELHOUSE_LIST):
             if hash_list.is_file():
@@ -108,7 +109,7 @@ def write_wheelhouse(
     """
     staging = folder / _STAGING
     with _write_errors(folder), _locked(folder):
-        # Again, because the downloads may have taken long.
+        # The folder may have changed since `check_folder`, because the downloads can take long.
         old = _earlier_files(folder)
         try:
             shutil.rmtree(staging, ignore_errors=True)
@@ -184,7 +185,10 @@ def _pieces(archives: Archives, sha256: str) -> Iterator[bytes]:
 
 
 def _move_in(staging: Path, folder: Path, old: list[Path]) -> None:
-    """Replace the old files by the new ones. The list comes last, because it vouches for both."""
+    """Replace the old files by the new ones.
+
+    The list of hashes is replaced last, so that after a crash each file is on one of the two lists.
+    """
     for path in old:
         if path != folder / WHEELHOUSE_LIST:
             path.unlink()

@@ -1,4 +1,8 @@
-"""The messages between `dpip outdated` and the node: locked releases, and findings about them."""
+"""The messages between `dpip outdated` and the node: locked releases, and findings about them.
+
+A *finding* is one thing that has happened to a release, such as a yank or a newer version. The
+*root* of an index is the URL below which it has the pages of its projects.
+"""
 
 from __future__ import annotations
 
@@ -9,7 +13,9 @@ from dpip.ipc.admin import AdminCommand, AdminQuery, RepeatableCommand
 Kind = Literal[
     "released", "yanked", "deleted", "missing", "quarantined", "blocked", "foreign", "unchecked"
 ]
-"""An index lacks a release that is "deleted" or "missing"; only the first was seen listed there."""
+"""A release that its index lacks is "deleted" if the node once saw it listed there, and otherwise
+"missing". "released" reports a newer version, and "foreign" an installed copy from a wrong source.
+"""
 GONE_BAD = frozenset({"yanked", "deleted", "missing", "quarantined", "blocked", "foreign"})
 """The kinds of findings that make the command fail."""
 NO_ANSWER = "its index does not answer"
@@ -17,7 +23,7 @@ NO_ANSWER = "its index does not answer"
 
 def page_url(index_key: str, name: str) -> str:
     """Return the URL of a project's page on an index, given the index's key in the catalog."""
-    root = index_key.partition("#")[0]
+    root = index_key.partition("#")[0]  # The key may end in "#unverified".
     return f"{root}{name}/"
 
 
@@ -25,7 +31,7 @@ class OtherIndex(NamedTuple):
     """An index that a project names, and that is not the node's own."""
 
     key: str
-    """The key of the index in the catalog: its root, marked if its certificate is not checked."""
+    """Its key in the catalog: its root, with "#unverified" if its certificate is not checked."""
     has_login: bool = False
     """Whether the command sends the index a login."""
     why_not_asked: str | None = None
@@ -64,7 +70,7 @@ class LockFinding(TypedDict):
     locked: str
     reason: str
     hint: str
-    """How to move off a bad release. The node has one only if no other release would help."""
+    """What to do about a bad release. If the node sends "", the command advises an upgrade."""
     blocked_file: NotRequired[str]
     """The name or the hash of the blocked file, if a block does not cover the whole release."""
 
@@ -81,14 +87,16 @@ class PinFinding(LockFinding):
 
 
 class LockCheck(TypedDict):
-    """The findings about some releases. They are complete only if no page is due."""
+    """The findings about some releases. While `due` or `denied` has entries, they are not final."""
 
     findings: list[list[LockFinding]]
     """The findings of each release, in the order of the request."""
     due: list[list[str]]
     """The pages of other indexes that the command has to request, each as index and name."""
     denied: dict[str, list[str]]
-    """The names that each index has denied without a login. The command has to judge that index."""
+    """By root: the names that an index claims not to have, when asked without a login.
+
+    The command has to find out whether that index only hides them (`logins.doubts_about`)."""
     open_pages: dict[str, str]
     """The indexes that have shown a page without a login, each with the name of its project."""
 

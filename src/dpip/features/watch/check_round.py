@@ -2,6 +2,9 @@
 
 Only the command has the logins for a project's own indexes. So the node answers with the pages that
 it lacks, the command requests those, and asks again.
+
+An index *denies* a name if it answers that it has no such project. Without a login, it may only be
+hiding the project. A *doubt* is the message that says why such a denial is not believed.
 """
 
 from __future__ import annotations
@@ -24,7 +27,7 @@ class CheckRound:
     requested: dict[str, str]
     """By the URL of each page that the command has requested: what to report if none is stored."""
     doubts: dict[str, str]
-    """By the root of an index: why its denials without a login are not believed; "" if they are."""
+    """By the URL of an index that the command has judged: its doubt, or "" if it is believed."""
 
     # The node fills these three, and sends them back as the fields of `LockCheck`.
     due: list[list[str]] = field(default_factory=list)

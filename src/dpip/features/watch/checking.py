@@ -1,4 +1,9 @@
-"""Sends releases to the node for a check, and helps it with the logins that only a command has."""
+"""Sends releases to the node for a check, and helps it with the logins that only a command has.
+
+The node may answer that pages are *due*: the command has to request them, with its logins. Or that
+an index has *denied* a name without a login: the command has to judge whether the project is absent
+or only hidden. Then the node is asked again. `check_round.py` is the node's side of this.
+"""
 
 from __future__ import annotations
 
@@ -68,13 +73,14 @@ class ReleaseCheck:
                 for start in range(0, len(waiting), BATCH):
                     batch = waiting[start : start + BATCH]
                     findings.update(zip(batch, self._check_batch(batch), strict=True))
-                # Only now, because the page of any release may prove that an index needs no login.
+                # Indexes are judged after all batches, because the page of any release may prove
+                # that its index needs no login. The denied releases are then checked again.
                 denied_names = self._judge_denying_indexes()
                 waiting = [release for release in releases if release.name in denied_names]
         except DpipError as error:
             if not findings:
                 raise
-            # What was found before must not be lost.
+            # Keep the findings of the earlier batches, and report the rest as unchecked.
             for release in releases:
                 findings.setdefault(release, [release_finding("unchecked", release, error.message)])
         return findings

@@ -1,4 +1,8 @@
-"""`dpip outdated`: has the node check the releases in lock files, once or until Ctrl-C."""
+"""`dpip outdated`: has the node check the releases in lock files, once or until Ctrl-C.
+
+A *finding* is one thing that has happened to a release, such as a yank (`answers.py`). A *copy* is
+a package that is installed in one of the project's environments.
+"""
 
 from __future__ import annotations
 
@@ -34,11 +38,9 @@ EXIT_GONE_BAD, EXIT_UNCHECKED = 1, 9
 POLL = 2.0
 """Seconds between looks at the files and at the version of the node's rules."""
 INTERVAL = 60.0
-"""Seconds between looks at the pages. The node asks their index only for those that are stale.
-
-It is shorter if `page_max_age` is."""
+"""Seconds between checks with `--follow`, unless the setting `page_max_age` is shorter."""
 GRACE = 60.0
-"""Seconds for which a node stays as somebody has left it: stopped, or with other variables."""
+"""Seconds that `--follow` waits before it restarts its node, if that was stopped or replaced."""
 _FindingKey = tuple[str, ...]
 
 
@@ -65,7 +67,7 @@ def run(args: argparse.Namespace) -> int:
     printer = FindingsPrinter(as_json=args.json, lists_all=args.verbose > 0)
     if args.follow:
         watched.require_pins()
-        _follow(watched, config, printer)
+        _follow(watched, config, printer)  # This never returns.
     copies = installed_copies(config.home, watched.paths)
     if not copies:
         watched.require_pins()
@@ -77,7 +79,8 @@ def run(args: argparse.Namespace) -> int:
     watched.note_omissions()
     has_bad_release = any(finding["kind"] in GONE_BAD for finding in findings)
     if not has_bad_release:
-        # The rules alone know of no yank and no deletion, so they give no all-clear.
+        # Without pins only the copies were checked, and not for yanks or deletions. That is enough
+        # to report a bad one, but not to report success.
         watched.require_pins()
     if watched.locks and not args.json:
         print_result(None, summary(watched.locks, findings), as_json=False)
@@ -97,7 +100,7 @@ def _check(
     """
     check = ReleaseCheck(admin, watched.logins, config, confirms=confirms)
     by_release = check.findings_of(watched.releases)
-    # A file may pin a release several times, as for different platforms.
+    # The dict drops repeats: a file may pin a release several times, as for different platforms.
     by_key: dict[_FindingKey, PinFinding] = {}
     for path, lock in watched.locks.items():
         for release in sorted(lock.releases, key=attrgetter("name", "version")):
@@ -136,11 +139,14 @@ class _FollowedNode:
             return Admin(self._config.home, ensure_current(self._config).node)
 
     def admin(self) -> Admin:
-        """Return the node that runs. Raises NotRunning, and the errors of `ensure_current`."""
+        """Return the node that runs. If ours has been gone for `GRACE` seconds, start it again.
+
+        Raises NotRunning, and the errors of `ensure_current`.
+        """
         running = Admin.find(self._config.home)
         if running and running.node.pid == self._own.node.pid:
             return running
-        # Starting one at once would get ahead of `dpip node restart`, and of its options.
+        # `dpip node restart` may be under way. A node started now would lack that one's options.
         if self._lost_at is None:
             self._lost_at = time.monotonic()
         elif time.monotonic() - self._lost_at >= GRACE:
@@ -162,7 +168,8 @@ def _follow(watched: WatchedFiles, config: Settings, printer: FindingsPrinter) -
     while True:
         try:
             admin = node.admin()
-            earlier_version, rules_version = rules_version, admin.get(RULES_VERSION)
+            earlier_version = rules_version
+            rules_version = admin.get(RULES_VERSION)
             has_changed = watched.reread() or rules_version != earlier_version
             if has_changed or time.monotonic() >= next_check_at:
                 with users.unregistering(config.home):
@@ -190,7 +197,7 @@ def _still_reported(
     reported: dict[_FindingKey, PinFinding], findings: Sequence[PinFinding]
 ) -> dict[_FindingKey, PinFinding]:
     """Return the findings that count as reported from now on."""
-    # An outage does not end what was reported, or that would be reported again afterwards.
+    # An unchecked package keeps its findings, or they would be printed again after an outage.
     unchecked = {finding["name"] for finding in findings if finding["kind"] == "unchecked"}
     kept = {key: finding for key, finding in reported.items() if finding["name"] in unchecked}
     return kept | {_key(finding): finding for finding in findings}

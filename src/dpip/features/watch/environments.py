@@ -1,4 +1,7 @@
-"""Judges what is installed in the project's environments, by the node's rules alone."""
+"""Checks what is installed in the project's environments against the node's rules, such as blocks.
+
+A *copy* is one installed package. No index is asked about it, so yanks and deletions are not found.
+"""
 
 from __future__ import annotations
 
@@ -37,7 +40,10 @@ def installed_copies(home: Path, files: Iterable[Path]) -> list[Copy]:
 def judge_copies(
     admin: Admin, copies: Sequence[Copy], file_findings: Sequence[PinFinding]
 ) -> list[PinFinding]:
-    """Return a finding for each copy that breaks a rule, unless `file_findings` have it."""
+    """Return a finding for each copy that breaks a rule, or that the node cannot judge.
+
+    Releases that `file_findings` already report as blocked or quarantined are left out.
+    """
     try:
         judgements = NodeJudge(admin).examine(copies, seen_at={}, are_new=False)
     except DpipError as error:

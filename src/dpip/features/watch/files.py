@@ -43,7 +43,7 @@ _SUBFOLDER = "requirements"
 
 
 class _Rank(IntEnum):
-    """The kinds of files. A pin that several files have counts for the first kind."""
+    """The kinds of files. A pin in files of several kinds is reported only for the lowest rank."""
 
     LOCK = 1
     REQUIREMENTS = 2
@@ -69,7 +69,8 @@ def _files_of_project(root: Path) -> list[Path]:
     folders += [folder / _SUBFOLDER for folder in folders]
     # For a member of a workspace, this finds the lock file at the root.
     candidates = (project.path for project in projects_in(dict.fromkeys(folders)))
-    # dpip cannot read a Pipfile without its lock file, which matters only if it may pin something.
+    # dpip cannot read a Pipfile that has no lock file. It is kept, and so reported as unreadable,
+    # only if it may pin something.
     paths = [
         path for path in candidates if path.name != PIPENV.project_file or "==" in text_of(path)
     ]
@@ -83,9 +84,10 @@ def _rank(path: Path) -> _Rank:
 
 
 def _without_repeated_pins(locks: dict[Path, WatchedLock]) -> dict[Path, WatchedLock]:
-    """Leave out the pins that a file of an earlier `_Rank` has too, and the files that add nothing.
+    """Leave out the pins that a file of a lower `_Rank` has too, and the files that add nothing.
 
-    Requirements are often exported from a lock file, which also knows the index of each package.
+    `locks` must be sorted by rank. Requirements are often exported from a lock file, and that one
+    is preferred because it also knows the index of each package.
     """
     first_ranks: dict[tuple[str, str], _Rank] = {}
     remaining = {}
@@ -104,7 +106,8 @@ def _without_repeated_pins(locks: dict[Path, WatchedLock]) -> dict[Path, Watched
 def _read_stream(stream: Path, location: str) -> bytes:
     """Return the bytes of standard input or of a pipe. Raises OSError and ValueError.
 
-    `location` is what a reader asks for. It may also be a file that the stream includes.
+    `ProjectFiles` calls this with any `location` that is no regular file. Only the `stream` that
+    the user has named is read, and none that it includes with `-r`.
     """
     if location != str(stream):
         raise ValueError("it is no regular file")
@@ -124,7 +127,7 @@ class WatchedFiles:
         self._root = _project_folder()
         self.paths = list(dict.fromkeys(named)) or _files_of_project(self._root)
         self._config = config
-        # A pipe can be read only once.
+        # A pipe can be read only once, so its bytes are kept for `reread`.
         self._read_stream = cache(_read_stream)
         self._states_when_read: dict[Path, object] = {}
         """The state of each file on the disk, with those that it includes, when it was read."""
@@ -167,7 +170,8 @@ class WatchedFiles:
         If a file has become invalid, as during a merge, its earlier contents stay.
         """
         states = _states_of(self._states_when_read)
-        # A file that is still being written may be valid, and end in `lamp==1` for `lamp==1.10`.
+        # Wait until two calls see the same states. A half-written file may look valid, and end in
+        # `lamp==1` where `lamp==1.10` is meant.
         has_settled = states == self._states_last_seen
         self._states_last_seen = states
         if states == self._states_when_read or not has_settled:
@@ -187,6 +191,7 @@ class WatchedFiles:
         readers = {path: self._reader_of(path) for path in self.paths}
         locks = self._read_named(readers) if self._are_named else self._read_found(readers)
         included = (path for reader in readers.values() for path in reader.texts)
+        # The states from before the reading win, so that `reread` notices a change during it.
         self._states_when_read = _states_of(included) | states_before
         return locks
 
@@ -211,7 +216,10 @@ class WatchedFiles:
         return locks
 
     def _read_found(self, readers: dict[Path, ProjectFiles]) -> dict[Path, WatchedLock]:
-        """Read the project's files. A broken one beside others must not hide what those pin."""
+        """Read the project's files. An invalid one is only noted, so that the others are checked.
+
+        Raises its UsageError if it is a lock file, or if no other file pins anything.
+        """
         locks, errors = {}, []
         for path, reader in readers.items():
             try:

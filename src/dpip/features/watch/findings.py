@@ -1,4 +1,8 @@
-"""Makes the findings about a locked release from the files on a page, without any I/O."""
+"""Makes the findings about a locked release from the files on a page, without any I/O.
+
+A *finding* is one thing that has happened to the release (`answers.py`). A *tombstone* is the
+node's record of a file that is no longer on its page.
+"""
 
 from __future__ import annotations
 
@@ -52,8 +56,9 @@ def is_of_release(locked: LockedRelease, filename: str) -> bool:
 
 def _is_locked_file(locked: LockedRelease, filename: str, sha256: str | None) -> bool:
     """Return whether a file has the locked version, and no hash that the lock excludes."""
-    has_other_hash = bool(locked.hashes and sha256) and sha256 not in locked.hashes
-    return not has_other_hash and is_of_release(locked, filename)
+    if sha256 and locked.hashes and sha256 not in locked.hashes:
+        return False
+    return is_of_release(locked, filename)
 
 
 def yank_of(locked: LockedRelease, files: Sequence[File]) -> LockFinding | None:
@@ -85,14 +90,16 @@ def absence_of(
 
 def _was_locked_file(locked: LockedRelease, tombstone: Tombstone) -> bool:
     """Return whether a tombstone shows that this very index has listed a file of the release."""
+    # The key is the file's SHA-256 if that is known.
     sha256 = tombstone.key if len(tombstone.key) == SHA256_HEX else None
+    # Any other circumstance means that the file was on a former index, or only in a lock file.
     was_on_this_index = tombstone.circumstance is Circumstance.NONE
     return was_on_this_index and _is_locked_file(locked, tombstone.filename, sha256)
 
 
 def newer_release(locked: LockedRelease, files: Iterable[File]) -> LockFinding | None:
-    """Return the newest release that an upgrade could take, unless that is the locked one."""
-    # Without local parts, because 2.3+cpu is no news for 2.3.
+    """Return a finding for the newest release that an upgrade could take; None if none is newer."""
+    # `public` drops a local part, so that 2.3+cpu does not count as newer than 2.3.
     current = newest = Version(Version(locked.version).public)
     for file in files:
         release = release_of(file.filename)
@@ -115,6 +122,6 @@ def _is_within_limits(locked: LockedRelease, file: File) -> bool:
         return False
     if locked.uploaded_before is None:
         return True
-    # Like the tools, this leaves out a file of unknown age.
+    # Like uv and pdm with `exclude-newer`, this leaves out a file without an upload time.
     uploaded_at = parse_time(file.upload_time)
     return uploaded_at is not None and uploaded_at < locked.uploaded_before

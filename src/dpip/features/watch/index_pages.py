@@ -2,6 +2,9 @@
 
 A single check has the index confirm each page. With `--follow`, a page is requested only when it is
 stale, so any number of watchers cost an index no more than one installer does.
+
+The node has no logins for other indexes. It lists their missing pages as *due*, and the command
+requests them before it asks again in the next *round* (`check_round.py`).
 """
 
 from __future__ import annotations
@@ -32,7 +35,7 @@ OFFLINE = "the node is offline"
 
 @dataclass(frozen=True, slots=True)
 class IndexPages:
-    """The pages that are current enough for one round. In place of others, it raises Unchecked."""
+    """Gets pages for one round. Its methods raise Unchecked if a page is not current enough."""
 
     core: NodeCore
     check_round: CheckRound
@@ -59,7 +62,10 @@ class IndexPages:
         return page
 
     async def answer_of(self, index: OtherIndex, name: str) -> PageRecord:
-        """Return the record of another index's answer. Without a current one, the page is due."""
+        """Return the record of another index's answer: a page, or that it has no such project.
+
+        Without a current record, raise Unchecked, and list the page as due unless it was requested.
+        """
         settings = self.core.settings
         if index.why_not_asked:
             raise Unchecked(index.why_not_asked)
@@ -71,8 +77,11 @@ class IndexPages:
         url = page_url(index.key, name)
         record = self.core.stored.catalog.for_index(index.key).page_record(name)
         if record and self._is_fresh(index.key, record):
+            if not record.absent:
+                return record
+            # An absence counts only if the status of that response means "no such project".
             response = IndexResponse(name, url, record.http_status)
-            if not record.absent or judge(response, Stored.NO_PAGE) is IndexAnswer.NO_PROJECT:
+            if judge(response, Stored.NO_PAGE) is IndexAnswer.NO_PROJECT:
                 return record
         if url in self.check_round.requested:
             raise Unchecked(self.check_round.requested[url])
@@ -86,7 +95,8 @@ class IndexPages:
 
         async def unfiltered_page() -> Page:
             page = await pages.of_index(index.key).get(request)
-            # Only commands have credentials for this index, so its cache takes it for unreachable.
+            # The node cannot ask this index itself, so its cache marks the page as from an outage.
+            # But `answer_of` has just found it current.
             return replace(page, is_stale=False, is_outage=False)
 
         return await pages.filter(unfiltered_page(), index.key, request)
@@ -94,7 +104,8 @@ class IndexPages:
     def _is_fresh(self, index_key: str, record: PageRecord) -> bool:
         """Return whether a stored answer counts without a new request.
 
-        Unless the round `confirms`, it does within `page_max_age`, or the longer time of its index.
+        One from after the start of the check always does. Unless the round `confirms` all pages, so
+        does one that is younger than the setting `page_max_age`, or than the max-age of its index.
         """
         if record.confirmed_at >= self.check_round.started_at:
             return True
@@ -102,7 +113,7 @@ class IndexPages:
             return False
         age = time.time() - record.confirmed_at
         if age < self.core.settings.page_max_age:
-            return age >= 0
+            return age >= 0  # A negative age means that the clock was set back.
         content = self.core.stored.catalog.for_index(index_key).content(record.name)
         head = content.head if content else None
         return head is not None and age < min(head.max_age, MAX_LIFETIME)

@@ -1,4 +1,4 @@
-"""The limits of a project that make a newer release no news: its Python, and `exclude-newer`."""
+"""What keeps a project from taking a newer release: its oldest Python, and `exclude-newer`."""
 
 from __future__ import annotations
 
@@ -38,5 +38,5 @@ def uploaded_before(project: UserProject, name: str) -> float | None:
     """Return the time from which on a project ignores the uploads of a package, if there is one."""
     settings = project.settings
     cutoff = settings.exclude_newer_packages.get(name, settings.exclude_newer)
-    # `false` lifts the limit, and is read as a time in the far future.
+    # A time in the future is no limit. That is also how the value `false` is stored.
     return cutoff if cutoff is not None and cutoff < time.time() else None

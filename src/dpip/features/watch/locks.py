@@ -1,4 +1,7 @@
-"""Turns the pins of a file into releases for the node: with their indexes, logins and limits."""
+"""Turns the pins of a file into releases for the node: with their indexes, logins and limits.
+
+The node's own index stands in for PyPI. Any further index that a file names is an *other index*.
+"""
 
 from __future__ import annotations
 
@@ -53,10 +56,11 @@ def read_locked(
 ) -> WatchedLock:
     """Return what a file pins, for all environments. Raises UsageError.
 
-    Variables are expanded only if the file `is_named` by the user: a clone could name any secret.
+    Variables in URLs are expanded only if the file `is_named` by the user. Otherwise a file in a
+    cloned repository could have any secret from the environment sent to its own server.
     """
     is_for_pip = tool_of(path).reads_pip_settings
-    pip_settings = install_settings("", os.environ) if is_for_pip else ()
+    pip_settings = install_settings(own_url="", environ=os.environ) if is_for_pip else ()
     pip_inputs = read_pip_settings(pip_settings, ProjectFiles(), os.environ)
     project = projects.read(path, files, pip=pip_inputs)
     needs = with_indexes(Needs(), project)
@@ -67,7 +71,7 @@ def read_locked(
     own = own_urls(settings)
     urls = {url for pin in contents.pins for url in pin.indexes}
     default_urls = {url for url in urls if _is_default_index(url, own)}
-    # The node's own index has the names of a team's private one, which so needs no request.
+    # The private index is no other index either: the node's own index has its projects too.
     other_urls = {url for url in urls - default_urls if not _is_private_index(url, own)}
     logins = index_logins(project, needs, other_urls, settings, is_named=is_named)
     connection = connection_settings() if is_for_pip else None
@@ -97,7 +101,7 @@ def read_locked(
 
 
 def _is_default_index(url: str, own: OwnUrls) -> bool:
-    """Return whether a URL stands for the node's own index. "" is PyPI, and so does."""
+    """Return whether a URL stands for the node's own index, as PyPI's does. "" means PyPI."""
     if not url:
         return True
     if not index_root(url):
@@ -133,7 +137,7 @@ def _sources_of(
     askable, unknown_places = [], []
     for url in pin.indexes:
         if url not in other_indexes:
-            continue
+            continue  # It is the node's own index, or its private one.
         if index := other_indexes[url]:
             askable.append(index)
         else:

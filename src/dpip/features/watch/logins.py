@@ -1,4 +1,8 @@
-"""With which login each index of a project is asked, and whether it is believed without one."""
+"""Finds the login for each index of a project, and judges what an index answers without one.
+
+An index *denies* a name if it answers that it has no such project. Without a login, it may only be
+hiding the project. A *doubt* is the message that says why such a denial is not believed.
+"""
 
 from __future__ import annotations
 
@@ -56,14 +60,15 @@ def index_logins(
         if (root := index_root(url)) is None:
             continue
         roots.add(root)
-        has_variable = "${" in url
-        if not has_variable and (user_and_password := split_credentials(url)[1]):
+        if "${" in url:
+            if root in needed_logins and not is_named:
+                # The login may be in that variable, which naming the file would expand.
+                hint = f"if you trust it, run `dpip outdated -r {project.path}`"
+                needed_logins[root] = needed_logins[root]._replace(hint=hint)
+        elif user_and_password := split_credentials(url)[1]:
             needed_logins.pop(root, None)
             earlier = logins.get(root, Login())
             logins[root] = Login(*user_and_password, earlier.authenticate)
-        elif has_variable and root in needed_logins and not is_named:
-            hint = f"if you trust it, run `dpip outdated -r {project.path}`"
-            needed_logins[root] = needed_logins[root]._replace(hint=hint)
     with_logins = {root: login.url_of(root) for root, login in logins.items()}
     guard = login_guard(settings, known_logins=needed_logins)
     why_not_asked = {}
@@ -97,6 +102,7 @@ def doubts_about(
             guard.note_denial(Denial(root, name))
         with closing(Transport([logins.get(root, root)], connection, relay=relay)) as transport:
             try:
+                # The proof is about the whole index, so one of its denials is enough.
                 guard.require_proof(Denial(root, names[0]), transport)
             except LoginNeeded as error:
                 doubts[root] = f"{root} has shown nothing without a login; {error.hint}"

@@ -1,4 +1,8 @@
-"""Requests the pages of a project's own indexes through the node, which stores them."""
+"""Requests the pages of a project's own indexes through the node, which stores them.
+
+The command does not read these pages: the node checks its stored copies afterwards. So each request
+only returns the reason to report in case the node turns out to have no copy.
+"""
 
 from __future__ import annotations
 
@@ -27,12 +31,12 @@ if TYPE_CHECKING:
     from dpip.client.proxy.own_commands import HomeNode
 
 _HEADERS = {"Accept": ACCEPT, "Cache-Control": "max-age=0"}
-"""The node has found these pages due, so it must not answer from its store."""
+"""The node's copies of these pages are missing or too old, so it must not answer from its store."""
 AT_ONCE = 8
 """Number of pages that are requested at the same time."""
 SLOW_FAILURE = 3.0
-"""Seconds. After such a failure the other pages are skipped, because hundreds of time-outs would
-hold back the report of a block. A quick one may be about one project alone."""
+"""Once a request has failed after this many seconds, the other pages of its index are skipped:
+hundreds of time-outs would delay the report. A quicker failure may be about one project alone."""
 
 
 def request_pages(
@@ -44,8 +48,9 @@ def request_pages(
     """
     root, connection = index_key.removesuffix(UNVERIFIED), connection_settings()
     if not index_key.endswith(UNVERIFIED):
+        # The key says that the certificate is checked, so pip's `trusted-host` must not apply.
         connection = connection._replace(trusted_hosts=())
-    # With `offline`, the relay does not ask on which hosts the files are. None is downloaded.
+    # `offline` only keeps the relay from asking on which hosts the files are: none is downloaded.
     relay = OwnRelay(node, connection, [root], offline=True)
     urls = [page_url(index_key, name) for name in names]
     transport = Transport([url_with_login or root], connection, attempts=1, relay=relay)
@@ -71,6 +76,7 @@ class _PageRequests:
         request = Request(url, _HEADERS, check_redirect=self._stay_on_index)
         try:
             with self._transport.send(request) as response:
+                # The node adds this header to a stored page that the index has not confirmed.
                 is_stale = "warning" in response.headers
                 reason = NO_ANSWER if is_stale else _reason_of(response.status, self._root)
                 has_failed = is_stale or response.status >= 500
@@ -81,7 +87,10 @@ class _PageRequests:
         return reason
 
     def _stay_on_index(self, _response: Response, target: str) -> None:
-        # The node has stored the redirect. Whether its target may hear the name is decided later.
+        """Refuse to follow a redirect to another index, which would learn the project's name.
+
+        The node has stored the redirect, and `release_search.py` decides whether to follow it.
+        """
         if not is_in_index(target, self._root):
             raise BadAnswer(f"{self._root} redirects to another place")
 
@@ -90,7 +99,7 @@ def _reason_of(status: int, root: str) -> str:
     """Return why the node would not have stored a response with this status."""
     if status == 200:
         return f"{root} {NOT_A_PAGE}"
-    if status in {502, 503, 504}:  # These may be the node's own.
+    if status in {502, 503, 504}:  # These may come from the node, and not from the index.
         return NO_ANSWER
     advice = f"; {HOW_TO_AUTHENTICATE}" if status < 500 else ""
     return f"{root} responded with status {status}{advice}"

@@ -1,4 +1,8 @@
-"""Finds out what the node's pages say about a locked release. `findings.py` has the pure part."""
+"""Finds out what the node's pages say about a locked release. `findings.py` has the pure part.
+
+A *finding* is one thing that has happened to the release (`answers.py`). A *tombstone* is the
+node's record of a file that is no longer on its page.
+"""
 
 from __future__ import annotations
 
@@ -81,7 +85,7 @@ class PageChecks:
             fault = await self._fault_of_unlisted(page, locked)
         if fault is not None and fault["kind"] == "missing":
             # An index that never had the release may have a stranger's project of the same name,
-            # whose newer releases are no news.
+            # so its newer releases are not reported.
             return [fault]
         news = await asyncio.to_thread(newer_release, locked, listed)
         return [finding for finding in (fault, news) if finding is not None]
@@ -100,6 +104,7 @@ class PageChecks:
         else:
             served = (await page.decode()).files
             file_outcomes = await asyncio.to_thread(lambda: outcomes(served, page.steps()))
+        # The index has the served files, and those that the node has left out unless as "deleted".
         on_index = [
             outcome.file
             for outcome in file_outcomes.values()

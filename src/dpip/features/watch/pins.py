@@ -1,4 +1,7 @@
-"""Reads the pins of a lock file or a requirements file, each with its possible sources."""
+"""Reads the pins of a lock file or a requirements file, each with its possible sources.
+
+A *pin* names one exact release. It is *linked* if a folder of --find-links has a file of it.
+"""
 
 from __future__ import annotations
 
@@ -93,8 +96,9 @@ def _read_lock(project: UserProject, indexes: Indexes) -> FileContents:
     if without_version:
         omissions.append(f"{short_list(sorted(without_version))} (no version)")
     direct = {dependency.name for dependency in declared_for(project.path)}
-    # Without its project, a lock file does not tell which packages are indirect.
-    indirect = {pin.name for pin in pins} - direct if direct else set()
+    indirect: set[str] = set()
+    if direct:  # Without the requirements of its project, no package is known to be indirect.
+        indirect = {pin.name for pin in pins} - direct
     return FileContents(pins, indirect, omissions, has_unread_lines=bool(without_version))
 
 
@@ -102,6 +106,7 @@ def _lock_pins(project: UserProject, indexes: Indexes) -> Iterator[FilePin]:
     """Yield a pin for each release in a lock file."""
     assert project.lock is not None
     default_indexes = _default_indexes(indexes)
+    # `is_for_locked`: the tool searches all its sources for a locked package, as pdm does.
     linked = _linked_releases(project) if indexes.is_for_locked else set()
     link_pages = _link_pages(project, indexes) if indexes.is_for_locked else []
     for package in (*project.lock.packages, *project.lock.others):
@@ -129,11 +134,11 @@ def _default_indexes(indexes: Indexes) -> list[str]:
     """Return the URLs of the indexes that a package may come from if its lock file names none."""
     urls = []
     for index in indexes.asked:
-        # An index with a variable may be any, and the lock's reader cannot name it.
+        # A package of Pipfile.lock has no `index` if its source is a variable, so this may be it.
         has_variable = "$" in index.url
         if indexes.is_for_locked or index.is_default or has_variable or _is_pypi(index.url):
             urls.append(index.url)
-    return urls or [""]
+    return urls or [""]  # "" is PyPI.
 
 
 def _is_pypi(url: str) -> bool:
@@ -161,7 +166,7 @@ def _read_requirements(project: UserProject, indexes: Indexes) -> FileContents:
     indirect = constrained - required
     for text in project.files.texts.values():
         indirect |= annotated_as_indirect(text)
-    # A path or a URL may have no name.
+    # "" is the name of a requirement that is only a path or a URL.
     unpinned = required - {pin.name for pin in pins} - {""}
     return FileContents(pins, indirect, _omissions(parts, unpinned), has_unread_lines=bool(errors))
 
@@ -176,9 +181,11 @@ def _requirement_pins(
         wanted = given.requirement
         sources = sources_of(wanted.name, inputs.sources)
         has_url = wanted.url or any(source.url for source in sources)
-        is_replaced = wanted.name in inputs.excluded and wanted.name not in inputs.linked
+        # `excluded` has the names that are taken from no index, such as those of local projects.
+        # It also has those with a wheel in --find-links (`linked`), whose pins do count.
+        is_excluded = wanted.name in inputs.excluded and wanted.name not in inputs.linked
         exact = _EXACT_VERSION.search(wanted.specifier)
-        if has_url or is_replaced or exact is None:
+        if has_url or is_excluded or exact is None:
             continue
         pin = FilePin(wanted.name, exact[1], given.hashes)
         if sources:

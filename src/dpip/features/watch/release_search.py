@@ -3,8 +3,9 @@
 The project's own indexes come first, and the node's index last. They are asked one after the other,
 so that none hears of a name that an earlier one has.
 
-An index may deny a name only because a login is missing or has expired. Such a denial leaves a
-*doubt*. With a doubt, a release that no index has is "unchecked", and not "missing".
+An index *denies* a name if it answers that it has no such project. The cause may be merely a login
+that is missing or has expired, so such a denial leaves a *doubt*: a message that says so. With a
+doubt, a release that no index has is "unchecked", and not "missing".
 """
 
 from __future__ import annotations
@@ -58,6 +59,7 @@ class ReleaseSearch:
             return findings
         if self._doubt:
             raise Unchecked(self._doubt)
+        # An index that has the project tells more than a later one that may not know the name.
         return self._on_first_page or findings
 
     async def _search(self) -> list[LockFinding]:
@@ -67,17 +69,19 @@ class ReleaseSearch:
         for index in self._other_indexes:  # A redirect makes this list longer.
             if await self._belongs_to_own_index(index):
                 self._asks_own_index = True
-            elif (findings := await self._ask_other_index(index)) is not None:
+                continue
+            findings = await self._ask_other_index(index)
+            if findings is not None:
                 return findings
         if self._locked.unknown_place:
-            # It may be a private name, of which upstream must not hear.
+            # The node's own index is not asked: it would tell upstream a name that may be private.
             raise Unchecked(
                 f"it may come from {self._locked.unknown_place};"
                 " name its source with `dpip rules route set`"
             )
         if self._asks_own_index:
             return await self._ask_own_index()
-        return [absence_of(self._locked, None, ())]
+        return [absence_of(self._locked, listed=None, tombstones=())]
 
     def _is_routed(self) -> bool:
         """Return whether the node's routes decide the source of the name, and not the file."""
@@ -86,7 +90,10 @@ class ReleaseSearch:
         return has_pattern or routes.source_of(name) != DEFAULT_SOURCE or routes.extends(name)
 
     async def _belongs_to_own_index(self, index: OtherIndex) -> bool:
-        """Return whether the node answers for an index: it is upstream, or may not be asked."""
+        """Return whether the node's own index is asked in place of one of the project's.
+
+        That is so if that index is the node's upstream, or if the name has another fixed source.
+        """
         own_index, root = self._core.index, _root_of(index)
         await own_index.upstream.prepare()
         if root == own_index.upstream.root:
@@ -104,7 +111,7 @@ class ReleaseSearch:
             page = await self._pages.stored_page(index, locked.name)
             findings = await self._checks.findings_on(page, locked)
             if not _lacks_release(findings):
-                if is_anonymous(page.content):
+                if is_anonymous(page.content):  # This shows that the index needs no login.
                     self._round.open_pages[_root_of(index)] = locked.name
                 return findings
             if not locked.searches_all:
@@ -126,9 +133,11 @@ class ReleaseSearch:
             if doubt:
                 raise Unchecked(self._doubt or doubt)
             return [await self._checks.absence(locked, OWN_INDEX, None)]
-        is_redirected = page.answered_by == BY_REDIRECT
-        if is_redirected and (doubt := self._judge_denial(upstream.root, has_login=False)):
-            self._go_on_despite(doubt)
+        if page.answered_by == BY_REDIRECT:
+            # Upstream has sent a request without a login elsewhere, which counts as a denial.
+            doubt = self._judge_denial(upstream.root, has_login=False)
+            if doubt:
+                self._go_on_despite(doubt)
         findings = await self._checks.findings_on(page, locked)
         if page.answered_by == BY_UPSTREAM and not _lacks_release(findings):
             self._round.open_pages[upstream.root] = locked.name
@@ -144,20 +153,23 @@ class ReleaseSearch:
             self._follow_redirect(_root_of(index), denial.location)
 
     def _judge_denial(self, root: str, *, has_login: bool) -> str | None:
-        """Return why an index that has denied or redirected the name is not believed; else None.
+        """Return the doubt about an index that has denied or redirected the name without a login.
 
-        Each such answer comes here before the next index is asked.
+        None lets the search go on. A denial despite a login returns None too, but sets `_doubt`.
         """
         if self._core.defaults.is_public_index(root):
             return None
         if not has_login:
             return self._round.doubt_about(root, self._locked.name)
-        # The search goes on, but nothing tells this answer from that to an expired login.
+        # The index would answer the same if the login had expired.
         self._doubt = self._doubt or f"{root} does not show the project; {LOGIN_HINT}"
         return None
 
     def _go_on_despite(self, doubt: str) -> None:
-        """Let a later index count, but only if hashes tell its files from a stranger's."""
+        """Note a doubt and go on, if the release has hashes. Otherwise raise Unchecked.
+
+        Without hashes, a stranger's release on a later index would pass for the locked one.
+        """
         if not self._locked.hashes:
             raise Unchecked(doubt)
         self._doubt = doubt

@@ -1,4 +1,7 @@
-"""Prints findings: the bad releases first, then what could not be checked, then the mere news."""
+"""Prints findings: the bad releases first, then what could not be checked, then newer releases.
+
+A *finding* is one thing that has happened to a pinned or an installed release (`answers.py`).
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ if TYPE_CHECKING:
 MAX_INDIRECT = 3
 """How many indirect dependencies with newer releases are named in their common line."""
 _STATES = {"quarantined": "in quarantine", "missing": "not on the index"}
-"""What a release "is", for the kinds of findings whose own name does not fit that sentence."""
+"""The words for "lamp 1.0 is …", by the kind of finding. Other kinds use their own name."""
 
 
 class FindingsPrinter(NamedTuple):
@@ -78,11 +81,12 @@ def _describe_bad(finding: PinFinding, *, names_files: bool) -> str:
     """Return the line about a release that has gone bad, with the reason and the way out."""
     place, reason = _place(finding, names_files=names_files), finding["reason"]
     if finding["installed"]:
-        # The node's judgement is a whole sentence.
+        # The reason for an installed package is a whole sentence, which names the release.
         return f"{place}{reason}; {finding['hint']}"
     state = _STATES.get(finding["kind"], finding["kind"])
     if finding["kind"] == "blocked" and "blocked_file" not in finding:
-        state += f" {reason}"  # It says by whom.
+        # If a whole release is blocked, the reason begins with "by": "is blocked by ISSUER: WHY".
+        state += f" {reason}"
     elif reason:
         state += f": {reason}"
     return f"{place}{finding['name']} {finding['version']} is {state}; {finding['hint']}"
@@ -106,6 +110,7 @@ def summary(locks: Mapping[Path, WatchedLock], findings: Iterable[PinFinding]) -
     count = counted(len(names), "package")
     if unchecked:
         count = f"{len(names - unchecked):,} of {count}"
+    # A file of which nothing could be read is not named as checked, unless there is no other.
     readable = [path for path, lock in locks.items() if lock.releases or not lock.has_unread_lines]
     paths = readable or list(locks)
     files = ["standard input" if path == STANDARD_INPUT else str(path) for path in paths]

@@ -1,7 +1,8 @@
 """The node's part of `dpip outdated`: it checks each locked release against indexes and rules.
 
-An outage leaves a release "unchecked", and is never taken for a deletion. Nor is the lack of a
-release that the node has never seen listed: that one is "missing".
+It answers with *findings*: what has happened to each release (`answers.py`). A release is "deleted"
+only if the node has seen it listed on the index that now lacks it, and otherwise "missing". During
+an outage it is "unchecked".
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from dpip.store.catalog.file_records import OWN_INDEX
 if TYPE_CHECKING:
     from dpip.features.guard.policy.catalogs import GuardsByIndex
     from dpip.features.guard.policy.policy import Guard
+    from dpip.features.guard.rules import ProjectRules
     from dpip.features.watch.answers import LockCheck, LockFinding
     from dpip.node.core import NodeCore
 
@@ -60,7 +62,7 @@ class WatchService(Service):
         confirms: bool,
     ) -> LockCheck:
         """Check each `LockedRelease` in `releases`. `CheckRound` explains the other arguments."""
-        # Until the rules are current, any name may be a private one of the team.
+        # The team's rules come first: they say which names are private, and must not go upstream.
         await self._core.rule_checks.require()
         await self._guards.main.policy.wait_for_feeds()
         check_round = CheckRound(since, confirms, requested, doubts)
@@ -85,7 +87,7 @@ class WatchService(Service):
             block = await self._check_rules(locked)
         if block is None:
             return findings
-        # A block explains why a file is gone, so of the other findings only the news remain.
+        # A block explains why a file is gone, so only a newer release is reported beside it.
         return [block, *(finding for finding in findings if finding["kind"] == "released")]
 
     async def _check_indexes(
@@ -114,28 +116,34 @@ class WatchService(Service):
 
 
 def _block_or_quarantine(guard: Guard, locked: LockedRelease) -> LockFinding | None:
-    """Return the block that covers a release on one index, or else its quarantine. Blocks."""
+    """Return the block that covers a release on one index, or else its quarantine.
+
+    This reads the catalog, so call it in a thread.
+    """
     rules = guard.rules(locked.name)
     files = _names_and_hashes(guard, locked)
+    # `why_blocked` would report a quarantine as a block too.
     blocks = replace(rules, quarantine=None)
     for filename, sha256 in files:
         why = blocks.why_blocked(locked.version, filename, sha256)
-        if why is None:
-            continue
-        reason = short_line(why)
-        if blocks.block():
-            return project_finding("blocked", locked, reason)
-        if blocks.block(locked.version):
-            return release_finding("blocked", locked, reason)
-        file = filename or sha256
-        return {
-            **release_finding("blocked", locked, f"its file {file}, {reason}"),
-            "blocked_file": file,
-        }
+        if why is not None:
+            return _block_finding(blocks, locked, filename or sha256, short_line(why))
     quarantine = rules.quarantine
     if quarantine and any(quarantine.covers(filename, sha256) for filename, sha256 in files):
         return project_finding("quarantined", locked, short_line(quarantine.reason))
     return None
+
+
+def _block_finding(
+    blocks: ProjectRules, locked: LockedRelease, file: str, reason: str
+) -> LockFinding:
+    """Return the finding for a blocked `file`: about its project, its release, or only itself."""
+    if blocks.block():  # Without arguments, this asks about the whole project.
+        return project_finding("blocked", locked, reason)
+    if blocks.block(locked.version):
+        return release_finding("blocked", locked, reason)
+    finding = release_finding("blocked", locked, f"its file {file}, {reason}")
+    return {**finding, "blocked_file": file}
 
 
 def _names_and_hashes(guard: Guard, locked: LockedRelease) -> list[tuple[str, str]]:
@@ -143,5 +151,7 @@ def _names_and_hashes(guard: Guard, locked: LockedRelease) -> list[tuple[str, st
     project = guard.catalog.project(locked.name)
     listed = files_of(locked, project.files if project else ())
     files = [(file.filename, file.sha256 or "") for file in listed]
-    # The page may lack the files, or all of the release. Rules cover it nevertheless.
-    return files + [("", sha256) for sha256 in locked.hashes or [""]]
+    # The page may lack the locked files, so their hashes are added. Without any, ("", "") lets the
+    # rules for the whole release apply.
+    hashes = locked.hashes or ("",)
+    return files + [("", sha256) for sha256 in hashes]

@@ -100,8 +100,8 @@ class EarlierLock(msgspec.Struct, frozen=True):
     def expected(self, is_known_index: Callable[[str], bool]) -> dict[str, ExpectedPin]:
         """Return by name the pins from indexes, each with the pins that it has required.
 
-        The name "" stands for the user. It requires all pins that have a known index, so that
-        their pages are requested at once.
+        The resolver uses this to request pages early. The name "" stands for the user's own
+        requirements. It is given all pins with a known index, so their pages are requested at once.
         """
         from_indexes = tuple(pin for pin in self.pins if pin.version and not pin.url)
         requires: dict[str, list[Requirement]] = {}
@@ -163,7 +163,7 @@ def _options_in(text: str) -> Iterator[tuple[str, str]]:
 
 
 def _normalized(pin: EarlierPin) -> EarlierPin:
-    """Return a pin with its name, version and hashes in normal form; an invalid version is lost."""
+    """Return a pin with name, version and hashes in normal form. An invalid version becomes ""."""
     try:
         version = str(names.version(pin.version))
     except ValueError:
@@ -189,7 +189,7 @@ def _of_requirements(text: str, environ: Mapping[str, str]) -> Iterator[EarlierP
             given = requirement_in(line, environ)
         except UsageError:
             if line[0].isalnum() and ("==" in line or "--hash" in line):
-                # Ignoring it would change its version, or drop its hashes, in silence.
+                # The line looks like a pin. Skipping it would silently lose its version or hashes.
                 raise ValueError(f"line {number} is no valid requirement") from None
             continue
         if given is not None:

@@ -130,7 +130,7 @@ class FileEntry(msgspec.Struct):
             if not (colon and algorithm.replace("_", "").isalnum()):
                 raise InvalidHash("invalid hash: it must have the form ALGORITHM:DIGEST")
             claimed[algorithm] = digest
-        # Unlike on a page (`checked_hashes`), an empty digest is an error, and no missing hash.
+        # An empty digest is an error here. On a page (`checked_hashes`), it counts as no hash.
         self.hashes = {}
         for written, digest in claimed.items():
             algorithm = written.lower()
@@ -188,7 +188,7 @@ class UvDependency(msgspec.Struct):
     extra: list[str] = []
     """The extras that are asked of the package."""
     extras: list[str] = []
-    """The manifest's spelling of `extra`. Its rows never have a version."""
+    """The same as `extra`, in the table `[manifest]`. The edges there never have a version."""
     marker: str = ""
 
 
@@ -426,7 +426,8 @@ class PoetryLock(msgspec.Struct):
 
     def __post_init__(self) -> None:
         for package in self.packages:
-            # Each list is taken once, so that a small file cannot become a huge result.
+            # `pop` gives each list to one package only. Otherwise a small lock that repeats a name
+            # could become a huge result.
             package.files += self.metadata.files.pop(package.name, [])
 
 
@@ -538,7 +539,7 @@ def _parse_pipenv(text: str) -> PipenvLock:
     meta = msgspec.convert(tables.pop("_meta", {}), _PipenvMeta)
     # Besides "default" and "develop", a project may have categories of its own.
     categories = msgspec.convert(tables, dict[str, dict[str, PipenvPackage]])
-    # A source may also be a variable, and is then unknown.
+    # A source that is a variable in place of a URL gets "", like an index that is not named.
     urls = {source.name: source.url if REMOTE.match(source.url) else "" for source in meta.sources}
     default_url = next(iter(urls.values()), "")
     packages = []

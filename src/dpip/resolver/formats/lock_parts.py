@@ -41,9 +41,11 @@ def marker_applies(
 ) -> bool:
     """Return whether a marker is true if all extras and groups are installed but the `omitted`.
 
-    Without `omitted`, any choice of them will do that has at most one of each of the `conflicts`.
-    Without a `target`, every marker is true, and so is one that dpip cannot parse. Raises
-    InvalidMarker for an invalid string in it, with which the marker may be false for its tool.
+    If `omitted` is None, it is enough that the marker is true for some choice of extras and groups.
+    That choice may have at most one name from each set in `conflicts`.
+
+    Without a `target`, every marker is true. So is one that dpip cannot parse, unless it has an
+    invalid quoted string: the lock's own tool may take that for false, so it raises InvalidMarker.
     """
     if target is None or not marker:
         return True

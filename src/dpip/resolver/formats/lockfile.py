@@ -94,7 +94,8 @@ def _line(
 def _revision_comment(pin: Pin) -> list[str]:
     """Return the line that names the branch or tag of a pinned commit, if it was asked for one."""
     revision = requested_revision(pin)
-    if revision is None or revision == pin.file.filename:
+    commit = pin.file.filename  # A repository has its commit in place of a file's name.
+    if revision is None or revision == commit:
         return []
     return [_comment_line(REVISION_COMMENT.lstrip(" #") + revision)]
 
@@ -122,7 +123,7 @@ def _options_for(origins: Iterable[Origin], option: str) -> set[str]:
 
 
 def hashes_of(pin: Pin) -> list[str]:
-    """Return the SHA-256 of all files of a pin, sorted: their order depends on this machine."""
+    """Return the SHA-256 of all files of a pin, sorted so that each machine writes the same."""
     return sorted({*pin.kept_hashes, *(file.sha256 for file in pin.files if file.sha256)})
 
 

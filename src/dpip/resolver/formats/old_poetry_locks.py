@@ -29,11 +29,15 @@ def is_old(lock: PoetryLock) -> bool:
 def needed_for_parts(
     parts: Parts, lock: PoetryLock, project: dict[str, Any]
 ) -> list[PoetryPackage]:
-    """Return the packages for some extras and groups of a project, in any environment."""
+    """Return the packages for some extras and groups of a project, in any environment.
+
+    Without `[tool.poetry.dependencies]` there is nothing to follow, and all packages are returned.
+    """
     settings = table(project, "tool", "poetry")
     if not table(settings, "dependencies"):
         return lock.packages
-    unreached: dict[str, list[str]] = {}  # with the names that each requires
+    # The names that each package requires. A package is removed from here once it is reached.
+    unreached: dict[str, list[str]] = {}
     for package in lock.packages:
         unreached.setdefault(normalize(package.name), []).extend(package.dependencies)
     waiting = list(_direct_dependencies(parts, settings))
@@ -63,6 +67,7 @@ def needed_only_elsewhere(
     lock: PoetryLock, project: dict[str, Any], target: Target | None
 ) -> set[str]:
     """Return the normalized names of the packages that are required only on other targets."""
+    # Both tables have only the dependencies that apply to the target.
     required_by: dict[str, set[str]] = {}
     requires: dict[str, set[str]] = {}
     for parent, dependencies in _dependency_tables(lock, project):

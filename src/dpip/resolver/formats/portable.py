@@ -2,6 +2,9 @@
 
 The resolver works with absolute URLs that have the values of variables. What is written to a file
 has the user's own text instead, with the commit of a repository, and without literal passwords.
+
+Of a `Pin`, `url` is the real URL of a direct reference, and empty for a package from an index.
+`written` is the user's text for that URL or that index, if it is known.
 """
 
 from __future__ import annotations
@@ -75,7 +78,7 @@ class _Locations:
         self._relative_roots = [Path.cwd()]
         """The folders whose files are written with relative paths."""
         for link in inputs.find_links:
-            if not _is_absolute(inputs.written.get(link, ".")):
+            if link not in inputs.written or not _is_absolute(inputs.written[link]):
                 self._relative_roots.append(Path(os.path.normpath(Path.cwd() / link)))
 
     def rewrite(self, pin: Pin) -> Pin:
@@ -161,14 +164,17 @@ def _direct_location(pin: Pin, lock_folder: Path | None) -> str:
     """Return the URL or the path to write for a direct reference."""
     written = without_password(pin.written or pin.url)
     if pin.url.startswith("git+"):
-        return written if _hides_revision(pin) else _at_commit(written, pin.file.filename)
+        commit = pin.file.filename  # A repository has its commit in place of a file's name.
+        return written if _hides_revision(pin) else _at_commit(written, commit)
     if not pin.url.startswith("file:"):
         return written
     if not pin.written:
         # The user has not named this file, so there is no text of theirs to keep.
         location = _local_location(pin.url, [Path.cwd()], lock_folder)
         _, mark, fragment = pin.url.partition("#")
-        return location if location == pin.url else location + mark + fragment
+        if location == pin.url:
+            return location
+        return location + mark + fragment  # The relative path has lost the URL's fragment.
     if lock_folder is None:
         return written
     path = path_of(pin.url)
@@ -215,7 +221,8 @@ def option_lines(solution: Solution, inputs: Inputs) -> list[str]:
     # A later choice may undo an earlier one, so of a repeated line it is the last that counts.
     last_first = dict.fromkeys(reversed(inputs.choices))
     options += ((option, value.replace(" ", "")) for option, value in reversed(last_first))
-    # Variables are the user's own here, because the sources of a repository may have none.
+    # These lines can be written unchecked. Their variables are the user's own, because the sources
+    # in a git repository are not allowed to have any.
     variable_lines = {without_password(url): line for url, line in inputs.variable_lines.items()}
     lines = []
     for option, value in options:

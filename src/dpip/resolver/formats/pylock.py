@@ -76,10 +76,10 @@ def _direct_source(pin: Pin) -> dict[str, object]:
             "type": "git",
             "url": split_revision(location)[0],
             "requested-revision": requested_revision(pin),
-            "commit-id": pin.file.filename,
+            "commit-id": pin.file.filename,  # A repository has its commit in place of a name.
         }
         return {"vcs": repository | subdirectory}
-    if pin.file.sha256 is None:
+    if pin.file.sha256 is None:  # Only a folder has no hash.
         editable = {"editable": True} if pin.editable else {}
         return {"directory": _url_or_path(location) | editable | subdirectory}
     return {"archive": _url_or_path(location) | _size_and_hash(pin.file) | subdirectory}
@@ -88,7 +88,7 @@ def _direct_source(pin: Pin) -> dict[str, object]:
 def _file_table(file: CandidateFile) -> dict[str, object]:
     """Return the fields of a wheel or a source archive from an index."""
     uploaded = None
-    # `parse_time` has put these two bounds in place of a time that cannot be true.
+    # 0 and LATEST are left out: `parse_time` returns them for a time that cannot be true.
     if file.upload_time is not None and 0 < file.upload_time < LATEST:
         uploaded = datetime.fromtimestamp(file.upload_time, UTC)
     name_and_time = {"name": file.filename, "upload-time": uploaded}

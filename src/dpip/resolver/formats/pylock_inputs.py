@@ -63,7 +63,10 @@ def add_pylock(
 def _sources(
     packages: Iterable[PylockPackage], shown: str, environ: Mapping[str, str]
 ) -> list[PackageSource]:
-    """Return the result of `add_pylock`. `shown` is the lock's location for messages."""
+    """Return the index of each package, or else the URL of one of its files if that is on the web.
+
+    `shown` is the lock's location for messages.
+    """
     by_file, by_index = [], []
     for package in packages:
         name, files = package.locked().name, package.file_entries()

@@ -106,12 +106,15 @@ def with_extras(
             )
         for given in parts.get(name, ()):
             wanted = given.requirement
-            markers = outer_markers | {wanted.marker} if wanted.marker else outer_markers
+            markers = outer_markers
+            if wanted.marker:
+                markers = outer_markers | {wanted.marker}
             if wanted.name != own:
                 requirements.append(under_markers(given, markers))
                 continue
             for extra in wanted.extras:
-                # If the extra is included already, a narrower condition adds nothing.
+                # Skip an extra that is included already under some of these markers, or under none:
+                # that entry applies wherever this one would.
                 conditions = (condition for other, condition in included if other == extra)
                 if not any(condition <= markers for condition in conditions):
                     included.append((extra, markers))
@@ -219,6 +222,6 @@ def located(source: PackageSource, folder: Path, environ: Mapping[str, str]) -> 
     local = local_source(source, folder, unquote(location.removeprefix("file:")))
     if not fragment:
         return local
-    # Only a URL can have a fragment.
+    # Only a URL can have a fragment, so the path is written as a `file:` URL.
     written = local.url if Path(local.written).is_absolute() else f"file:{quote(local.written)}"
     return replace(local, url=local.url + mark + fragment, written=written + mark + fragment)

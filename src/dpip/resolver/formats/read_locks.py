@@ -118,8 +118,9 @@ def read(
     document = parse(filename, text)
     if isinstance(document, UvLock) and document.version != 1:
         raise BadLockFile(f"{filename} is invalid: unknown version {document.version}")
-    may_lack_packages = isinstance(document, UvLock | PipenvLock)
-    if not (may_lack_packages or document.packages or toml.parse(text)):
+    # An empty uv.lock or Pipfile.lock has failed above. The other schemas accept an empty text.
+    accepts_empty_text = isinstance(document, Pylock | PoetryLock | PdmLock)
+    if accepts_empty_text and not document.packages and not toml.parse(text):
         raise BadLockFile(f"{filename} is invalid: it is empty")
     try:
         lock = _select(document, target, project or {}, members, parts)
@@ -190,7 +191,7 @@ def _select_by_markers(
     # Each once, because pdm lists a package again for its extras.
     packages = dict.fromkeys(_without_projects(needed))
     if isinstance(document, Pylock | PipenvLock):
-        # No tool reads the metadata of their other packages.
+        # `Lock.others` stays empty: no tool reads the metadata of their unneeded packages.
         return Lock(tuple(packages), _folders_of(needed))
     all_packages = dict.fromkeys(_without_projects(listed))
     others = tuple(package for package in all_packages if package not in packages)
@@ -258,7 +259,7 @@ def _has_extras_or_groups(document: AnyLock, project: dict[str, Any]) -> bool:
             return bool(document.extras or document.dependency_groups)
         case PoetryLock():
             plain = _needed_for(Parts(), document, None, project)
-            # A group may have only packages that the project needs anyway.
+            # Counting is not enough, because a group may have only packages that `plain` has too.
             has_group = any(set(package.groups) - {"main"} for package in document.packages)
             return has_group or len(plain) < len(document.packages)
         case PdmLock():
@@ -270,7 +271,10 @@ def _has_extras_or_groups(document: AnyLock, project: dict[str, Any]) -> bool:
 def _needed_for(
     parts: Parts, document: AnyLock, target: Target | None, project: dict[str, Any]
 ) -> Sequence[UvPackage | _MarkedPackage]:
-    """Return the packages of some parts. Packages for other targets may be among them."""
+    """Return the packages of some parts. Packages for other targets may be among them.
+
+    For pylock.toml and Pipfile.lock, `parts` is ignored: the result is their default install.
+    """
     match document:
         case UvLock():
             return uv_graph.needed_for_parts(parts, document, target)
@@ -307,7 +311,10 @@ def _poetry_installs(package: PoetryPackage, parts: Parts, target: Target | None
             is_wanted = normalize(group) in parts.groups
         markers = package.markers
         marker = markers if isinstance(markers, str) else markers.get(group, "")
-        if is_wanted and marker_applies(marker, target, set(parts_in(marker)) - parts.extras):
+        if not is_wanted:
+            continue
+        omitted = set(parts_in(marker)) - parts.extras
+        if marker_applies(marker, target, omitted):
             return True
     return False
 

@@ -154,7 +154,8 @@ class Inputs(msgspec.Struct):
         """Return the extra indexes that pip asks: those of these inputs, then `configured` ones."""
         lines = self.index_lines
         if self.index_url:
-            # If a project has named it, there is no line. It replaces pip's settings all the same.
+            # An `index_url` from a project is not in `index_lines`, but it must turn off the
+            # `configured` indexes just as such a line does.
             lines = [("--index-url", self.index_url), *lines]
         in_force = extra_indexes_in_force(configured, lines)
         turned_off = self.turned_off_indexes()
@@ -267,7 +268,8 @@ class RequirementsReader(msgspec.Struct):
         """Add the requirement of a logical line to `inputs`, or obey its options."""
         line = self._with_options_of_variable(line)
         if editable := _EDITABLE.match(line):
-            # Without quotes too, this may have spaces: `-e name @ URL ; marker`.
+            # The value is not split like options, because it may have spaces without any quotes:
+            # `-e name @ URL ; marker`.
             line = line[editable.end() :]
         if editable or not line.startswith("-"):
             text, *rest = _OPTIONS_START.split(line, maxsplit=1)
@@ -286,7 +288,10 @@ class RequirementsReader(msgspec.Struct):
             self.inputs.requirements.append(given)
 
     def _with_options_of_variable(self, line: str) -> str:
-        """Return the options for a line that is one variable with options; else the line itself."""
+        """Expand a line such as `${OPTIONS}` if its value is options; return others unchanged.
+
+        The URLs among those options are noted in `inputs.variable_lines`.
+        """
         if not VARIABLE.fullmatch(line):
             return line
         expanded = self._expand(line)
@@ -333,7 +338,7 @@ class RequirementsReader(msgspec.Struct):
         if option in {"--requirement", "--constraint"}:
             included = _included(current, value, written)
             if is_on_web(current.location) and not is_on_web(included.location):
-                # Any line of a local file could pass for a package, and be sent to an index.
+                # It could name a secret file, whose lines would be sent to an index as packages.
                 raise BadLine(f"a file on the web cannot include {written}")
             # As in pip, `-r` gives requirements even in a constraints file.
             self._read(included, constraints=option == "--constraint")
@@ -427,9 +432,9 @@ def _included(parent: _OpenFile, value: str, written: str) -> _OpenFile:
     """Return the file of a `-r` or `-c`. `written` is its value before variables are expanded."""
     location = _relative_to(parent.location, value)
     if "://" not in location:
-        # pip removes `..` from the text, where the system would first follow a link.
+        # Like pip, resolve `..` in the text. The system would first follow a symbolic link.
         return _OpenFile(PurePath(os.path.normpath(location)).as_posix(), location)
-    # A variable may put a secret anywhere in a URL, also into its path.
+    # Messages show the URL as written, because a variable may put a secret anywhere in it.
     shown = bare_url(written).partition("?")[0]
     if "://" in value:
         return _OpenFile(location, shown)
@@ -479,8 +484,10 @@ def _direct_reference(text: str, *, is_path: bool) -> _DirectReference | None:
     separator = r"\s+;|;\s" if named or _SCHEME.match(text) else ";"
     location, *after = re.split(separator, text, maxsplit=1)
     location, marker = location.strip(), "".join(after).strip()
-    if not named and (with_extras := _TRAILING_EXTRAS.fullmatch(location)):
+    with_extras = None if named else _TRAILING_EXTRAS.fullmatch(location)
+    if with_extras:
         location, name_and_extras = with_extras["location"], with_extras["extras"]
+    # After `name @`, any text without a space is a location, even if it looks like no path or URL.
     is_word_after_name = named and " " not in location
     is_direct = is_word_after_name or is_path or _SCHEME.match(location) or _is_path(location)
     return _DirectReference(name_and_extras, location, marker) if location and is_direct else None
@@ -490,7 +497,8 @@ def _requirement_at(url: str, reference: _DirectReference) -> Requirement:
     """Return the requirement on a URL. Its name may be from `#egg=`, or else is empty."""
     name_and_extras = reference.name_and_extras
     has_name = name_and_extras[:1].isalnum()
-    if not has_name and (egg := fragment(url).get("egg")):
+    egg = None if has_name else fragment(url).get("egg")
+    if egg:
         of_egg = requirement_line.parse(egg)
         extras = name_and_extras or f"[{','.join(of_egg.extras)}]"
         name_and_extras, has_name = of_egg.name + extras, True
@@ -506,7 +514,8 @@ def _location_as_written(text: str, location: str, environ: Mapping[str, str]) -
     reference = _direct_reference(text, is_path=True)
     if reference and expand_variables(reference.location, environ) == location:
         return reference.location
-    # A variable has more than the location in it, so it cannot stand in its place.
+    # A variable holds more than the location, such as the name too. Put back only the variables
+    # whose values lie within the location, and only if they expand to the same text again.
     used = {name: environ[name] for name in VARIABLE.findall(text) if name in environ}
     written = with_variables(location, used)
     return written if expand_variables(written, environ) == location else location

@@ -153,7 +153,9 @@ class _Scanner:
         while self._tokens:
             if self._accept("["):
                 table = self._read_header()
-            elif not self._accept("\n", "]"):
+            elif self._accept("\n", "]"):  # `_read_header` leaves the last bracket of `[[array]]`.
+                continue
+            else:
                 self._read_value(self._read_key(table, end="="))
 
     def _read_header(self) -> Keys:

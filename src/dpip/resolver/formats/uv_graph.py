@@ -1,7 +1,10 @@
 """Follows the graph of dependencies in a uv.lock, to find the packages that an install needs.
 
-Some extras and groups of a project may exclude each other. Where a function takes `omitted`, those
-are the ones to leave out, each as its `UvConflict.in_markers`. None stands for any allowed choice.
+An *edge* is one dependency, and the *roots* are the edges at which a walk starts.
+
+A *conflict* is a list of extras and groups that exclude each other. Each is a *side* of it, and a
+`UvConflict` stands for one side. Where a function takes `omitted`, those are the sides to leave
+out, each as its `UvConflict.in_markers`. None stands for any allowed choice.
 """
 
 from __future__ import annotations
@@ -36,7 +39,8 @@ def has_extras_or_groups(lock: UvLock) -> bool:
 def asked_extras(lock: UvLock) -> Iterator[tuple[str, str]]:
     """Yield the (package, extra) pairs that the local projects have asked for."""
     for project in local_projects(lock):
-        # The graph lacks an extra without dependencies, and a lock file need not have the metadata.
+        # Both the metadata and the edges are read: the edges lack an extra that has no
+        # dependencies, and a lock file need not have the metadata.
         yield from project.metadata.extras()
         optional = (*project.optional_dependencies.values(), *project.dev_dependencies.values())
         for edges in (project.dependencies, *optional):
@@ -50,7 +54,7 @@ def needed_for_everything(
     projects = local_projects(lock)
     roots = [_edge_to(project, project.optional_dependencies) for project in projects]
     roots += lock.manifest.requirements  # A locked script has these in place of a project.
-    # The groups of a root that is no project have no owner's name.
+    # If the top folder of a workspace is no project, its groups are in the manifest, with owner "".
     groups_by_owner = [("", lock.manifest.dependency_groups)]
     groups_by_owner += ((project.name, project.dev_dependencies) for project in projects)
     for owner, groups in groups_by_owner:
@@ -74,8 +78,9 @@ def needed_for_parts(parts: Parts, lock: UvLock, target: Target | None) -> list[
     enabled = set()
     for group in parts.groups:
         owners = [project for project in installed if group in project.dev_dependencies]
-        # If all named members have the group, theirs takes the place of the root's.
-        if not (parts.members and owners == installed):
+        # The workspace's own group of this name counts too, unless each named member has one.
+        is_in_all_members = bool(parts.members) and owners == installed
+        if not is_in_all_members:
             owners += at_root
             roots += lock.manifest.dependency_groups.get(group, ())
         for owner in owners:
@@ -94,7 +99,7 @@ def alternatives(lock: UvLock, target: Target) -> Iterator[tuple[str, list[UvPac
     sides = list(dict.fromkeys(side for conflict in conflicts for side in conflict))
     for chosen in sides[:MAX_ALTERNATIVES]:
         excluded: set[UvConflict] = set()
-        # Of the conflicts that the chosen side has no part in, the first side is taken.
+        # The chosen side excludes its rivals first. In other conflicts, the first side left wins.
         for side in (chosen, *sides):
             if side not in excluded:
                 excluded |= _rivals_of(side, conflicts)
@@ -176,7 +181,9 @@ def _meant_by(
     """Yield the packages that an edge leads to, out of all that have its name."""
     is_ambiguous = not edge.version and len(namesakes) > 1
     for package in namesakes:
-        if edge.version not in {"", package.version} or edge.source not in {None, package.source}:
+        if edge.version and edge.version != package.version:
+            continue
+        if edge.source is not None and edge.source != package.source:
             continue
         markers = package.resolution_markers
         if is_ambiguous and markers and not any(map(applies, markers)):
