@@ -81,3 +81,28 @@ def test_the_hash_in_one_file_ends_no_cooldown_for_another(
         assert "requirements-open.txt: stored" in said
         assert "requirements-pinned.txt: missing" in said
     machine.dpip("install", "-r", "requirements-pinned.txt", code=1)
+
+
+def test_a_project_does_not_choose_a_release_that_needs_its_neighbours_young_file(
+    machine: Machine, index: FixtureIndex
+) -> None:
+    index.add("lamp", wheel("lamp", "1.0"), YOUNG)
+    index.add(
+        "rug", wheel("rug", "0.9", requires=["lamp==1.0"]), wheel("rug", "1.0", requires=["lamp==2.0"])
+    )
+    machine.write({"requirements-locked.txt": WITH_HASH, "requirements-open.txt": "rug"})
+    machine.dpip("config", "set", "cooldown", "7 days")
+    machine.dpip("prefetch")
+    machine.dpip("config", "set", "offline", "true")
+    machine.dpip("install", "-r", "requirements-open.txt")
+    assert machine.run("python -c 'import rug; print(rug.__version__)'") == "0.9\n"
+
+
+def test_a_project_that_was_not_asked_for_ends_no_cooldown(
+    machine: Machine, index: FixtureIndex
+) -> None:
+    index.add("lamp", wheel("lamp", "1.0"), YOUNG)
+    machine.write({"requirements.txt": "lamp", "sample/requirements.txt": WITH_HASH})
+    machine.dpip("config", "set", "cooldown", "7 days")
+    machine.dpip("prefetch", ".")
+    assert not index.count(f"/packages/{YOUNG.filename}")

@@ -140,6 +140,11 @@ def _warning_lines(warnings: Sequence[NoticeJson]) -> Iterator[str]:
         yield f"age unknown, so the cooldown did not apply: {names}; the index has no upload times"
 
 
+def may_have_cooldown(settings: Settings) -> bool:
+    """Return whether a node has a cooldown, or a team's server or database may have set one."""
+    return bool(settings.cooldown or settings.team or settings.database_url)
+
+
 @contextlib.contextmanager
 def allowing_locked_files(
     link: NodeLink, settings: Settings, read_hashes: Callable[[], Collection[str]]
@@ -149,9 +154,7 @@ def allowing_locked_files(
     def allow(locked: Iterable[str]) -> None:
         link.admin.post(SET_LOCKED_HASHES, pid=os.getpid(), hashes=list(locked))
 
-    # A team's server or database may set a cooldown that the local settings do not show.
-    may_have_cooldown = settings.cooldown or settings.team or settings.database_url
-    hashes = read_hashes() if may_have_cooldown else None
+    hashes = read_hashes() if may_have_cooldown(settings) else None
     if hashes:
         # A node that is restarted during the run has forgotten the hashes, and is told again.
         link.on_restart = partial(allow, hashes)

@@ -8,7 +8,7 @@ from __future__ import annotations
 from functools import partial
 from typing import TYPE_CHECKING
 
-from dpip.features.guard.copies.tool_runs import allowing_locked_files
+from dpip.features.guard.copies.tool_runs import allowing_locked_files, may_have_cooldown
 from dpip.features.prefetch.planning.requirements import pinned_hashes
 
 if TYPE_CHECKING:
@@ -17,6 +17,12 @@ if TYPE_CHECKING:
 
     from dpip.client.proxy.own_commands import HomeNode
     from dpip.features.prefetch.reading.needs import InstallTask
+    from dpip.settings import Settings
+
+
+def has_exemption(task: InstallTask, settings: Settings) -> bool:
+    """Return whether a task locks files that a cooldown might withhold, and has to spare."""
+    return may_have_cooldown(settings) and bool(_locked_hashes([task]))
 
 
 def exempting_locked_files(
@@ -30,6 +36,10 @@ def _locked_hashes(tasks: Sequence[InstallTask]) -> set[str]:
     """Return each SHA-256 in the lock files and the requirements of some tasks."""
     hashes: set[str] = set()
     for task in tasks:
+        if task.is_incidental:
+            # An exemption holds for the whole node while it lasts. So it is not given for a project
+            # that the user has not asked for, such as an example in a clone.
+            continue
         for package in task.needs.lock.packages:
             hashes.update(file.sha256 for file in package.files if file.sha256)
         if task.needs.requirements:

@@ -26,7 +26,7 @@ from dpip.client.command.login_guard import login_guard
 from dpip.client.proxy.own_commands import HomeNode, OwnRelay
 from dpip.features.prefetch.concerns import missing
 from dpip.features.prefetch.fetching.check import check_files
-from dpip.features.prefetch.fetching.cooldown import exempting_locked_files
+from dpip.features.prefetch.fetching.cooldown import exempting_locked_files, has_exemption
 from dpip.features.prefetch.fetching.node_client import PrefetchClient
 from dpip.features.prefetch.fetching.node_view import NodeView
 from dpip.features.prefetch.fetching.protection import protect_files
@@ -114,7 +114,7 @@ def fetch(
     """
     plans: dict[int, Plan] = {}
     parts = []
-    for connection, group in _groups(tasks):
+    for connection, group in _groups(tasks, settings):
         part = _fetch_group(
             list(group.values()),
             settings,
@@ -144,22 +144,25 @@ class _GroupKey(NamedTuple):
     is_guess: bool
     connection: ConnectionSettings
     indexes_lacking_login: frozenset[str]
+    has_exemption: bool
 
 
 def _groups(
-    tasks: Sequence[InstallTask],
+    tasks: Sequence[InstallTask], settings: Settings
 ) -> Iterator[tuple[ConnectionSettings, dict[int, InstallTask]]]:
     """Yield the tasks that can share their requests, each under its position.
 
     Tasks that lack different logins are kept apart: an index that one project must not ask without
-    its login may be open to another. Tasks whose Python is only a guess come last, so that if their
-    files fill the disk, no other task fails.
+    its login may be open to another. So are tasks whose locked files are exempt from a cooldown:
+    another task would choose releases that need those files. Tasks whose Python is only a guess
+    come last, so that if their files fill the disk, no other task fails.
     """
     groups: dict[_GroupKey, dict[int, InstallTask]] = {}
     for connection, connecting_alike in by_connection(tasks).items():
         for position, task in connecting_alike.items():
             lacking_login = task.needs.known_logins.keys() - task.needs.credentials.keys()
-            key = _GroupKey(task.machines.is_guess, connection, frozenset(lacking_login))
+            is_exempt = has_exemption(task, settings)
+            key = _GroupKey(task.machines.is_guess, connection, frozenset(lacking_login), is_exempt)
             groups.setdefault(key, {})[position] = task
         if not connecting_alike:  # There are no tasks at all.
             yield connection, {}
