@@ -88,7 +88,9 @@ def test_a_project_does_not_choose_a_release_that_needs_its_neighbours_young_fil
 ) -> None:
     index.add("lamp", wheel("lamp", "1.0"), YOUNG)
     index.add(
-        "rug", wheel("rug", "0.9", requires=["lamp==1.0"]), wheel("rug", "1.0", requires=["lamp==2.0"])
+        "rug",
+        wheel("rug", "0.9", requires=["lamp==1.0"]),
+        wheel("rug", "1.0", requires=["lamp==2.0"]),
     )
     machine.write({"requirements-locked.txt": WITH_HASH, "requirements-open.txt": "rug"})
     machine.dpip("config", "set", "cooldown", "7 days")
