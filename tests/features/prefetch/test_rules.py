@@ -104,7 +104,12 @@ def test_a_project_that_was_not_asked_for_ends_no_cooldown(
     machine: Machine, index: FixtureIndex
 ) -> None:
     index.add("lamp", wheel("lamp", "1.0"), YOUNG)
-    machine.write({"requirements.txt": "lamp", "sample/requirements.txt": WITH_HASH})
+    (machine.project / "sample").mkdir()
+    project = "[project]\nname = 'shop'\nversion = '1'\ndependencies = ['lamp']"
+    machine.write({"pyproject.toml": project, "sample/requirements.txt": WITH_HASH})
     machine.dpip("config", "set", "cooldown", "7 days")
+    machine.dpip("config", "set", "index_url", index.url)
     machine.dpip("prefetch", ".")
     assert not index.count(f"/packages/{YOUNG.filename}")
+    machine.dpip("prefetch", "sample")
+    assert index.count(f"/packages/{YOUNG.filename}") == 1
