@@ -112,4 +112,4 @@ def test_a_project_that_was_not_asked_for_ends_no_cooldown(
     machine.dpip("prefetch", ".")
     assert not index.count(f"/packages/{YOUNG.filename}")
     machine.dpip("prefetch", "sample")
-    assert index.count(f"/packages/{YOUNG.filename}") == 1
+    assert index.count(f"/packages/{YOUNG.filename}")

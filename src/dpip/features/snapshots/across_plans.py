@@ -105,5 +105,6 @@ def left_out(task: InstallTask, plan: Plan) -> set[str]:
     urls = [package.url for package in task.needs.lock.packages]
     if task.needs.requirements:
         urls += [requirement.url for requirement in task.needs.requirements.whole.repositories]
-    in_urls = normalize(" ".join(urls))
-    return {name for name in task.excluded if name in names or f"/{name}" in in_urls}
+    # The excluded names are normalized, so the URLs are too: ".../My_Lib.git" has "/my-lib".
+    normalized_urls = normalize(" ".join(urls))
+    return {name for name in task.excluded if name in names or f"/{name}" in normalized_urls}

@@ -168,8 +168,8 @@ def _page_entry(archives: Archives, file: SnapshotFile) -> tuple[File, tree.Publ
         upload_time=file.upload_time,
         core_metadata=metadata_hash,
     )
-    # Under this CID, the archive's blocks follow the files in it. So `--since` can leave out the
-    # files that an earlier snapshot has.
+    # Under this CID, a zip archive is cut into blocks at the edges of its larger members. So
+    # `--since` can leave out the members that an earlier snapshot has.
     cid = archives.member_cid(archive)
     return entry, tree.PublishedFile(cid, tsize(archives, archive, cid), metadata_file)
 

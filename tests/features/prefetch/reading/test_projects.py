@@ -22,7 +22,7 @@ from dpip.features.prefetch.reading.files import RemoteIncludes
 from dpip.features.prefetch.reading.needs import LocalProject, Needs
 from dpip.features.prefetch.reading.project import needs_of
 from dpip.features.prefetch.reading.python_candidates import PythonCandidate, Pythons
-from dpip.features.prefetch.reading.pythons import whole_version
+from dpip.features.prefetch.reading.pythons import other_implementation, whole_version
 from dpip.features.prefetch.running.trial_settings import needs_uv_pip
 from dpip.projects.build_needs import build_needs
 from dpip.resolver.markers.environment import target
@@ -801,3 +801,12 @@ def test_an_environment_above_a_repository_does_not_displace_the_usual_python(
     path = write(tmp_path / "app/requirements.txt", "lamp")
     found = Pythons(os.environ).candidates(path, package_tool(["pip"]))
     assert [(place, is_guess) for _, place, is_guess in found] == [("PATH", False), (".venv", True)]
+
+
+def test_only_the_nearest_version_file_names_an_implementation(tmp_path: Path) -> None:
+    for folder in (".git", "service"):
+        (tmp_path / folder).mkdir()
+    (tmp_path / ".python-version").write_text("# For the tools.\npypy3.10\n")
+    assert other_implementation(tmp_path / "service") == "pypy"
+    (tmp_path / "service/.python-version").write_text("3.12\n")
+    assert other_implementation(tmp_path / "service") is None

@@ -373,6 +373,7 @@ def _after_failed_trial(plan: Plan, trial: Trial, task: InstallTask) -> Plan:
 def _after_partial_trial(plan: Plan, trial: Trial, task: InstallTask) -> Plan:
     """Drop the concerns about those builds that an install without the extras has run."""
     names = {package.name for package in trial.installed}
+    # A concern about a local project's build has the name of its folder as its `package`.
     names.update(build.folder.resolve().name for build in task.needs.builds)
     sources = {concern.source for concern in plan.concerns if concern.package in names}
     return _without_build_doubts(plan, [source for source in trial.sources if source in sources])
@@ -421,7 +422,8 @@ def _as_installed(trial: Trial, plan: Plan, recorded: Plan, task: InstallTask) -
         sets.append(PackageSet(packages, is_production=True))
     paths, local_names = plan.local_packages, everything.local_names
     if len(local_names) > len(paths):
-        # Only the trial has found some local packages, and it has recorded names, but no paths.
+        # The trial has found more local packages than dpip, but has recorded only their names. So
+        # each gets a placeholder for its path. dpip's own are recognized by their folders' names.
         known = {trial.package, *(normalize(Path(path).resolve().name) for path in paths)}
         paths += tuple(f"the path of {name}" for name in local_names if name not in known)
     return Plan(sets=tuple(sets), local_packages=paths, concerns=concerns)

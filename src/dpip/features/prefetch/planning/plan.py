@@ -63,13 +63,16 @@ class Plan:
     packages: tuple[PlannedPackage, ...] = ()
     """All releases, also those for builds and for newer systems."""
     other_files: tuple[CandidateFile, ...] = ()
-    """The files of git repositories, and the archives of Python itself."""
+    """The files of git repositories, the archives of Python, and those read only for locking."""
     for_metadata: tuple[CandidateFile, ...] = ()
     """The wheels of which only the metadata is stored."""
     sets: tuple[PackageSet, ...] = ()
     """The packages that end up in an environment, for each way to install the project."""
     local_packages: tuple[str, ...] = ()
-    """The paths of the packages that are installed from this machine."""
+    """The paths of the packages that are installed from this machine.
+
+    One that only a trial has found is "the path of NAME".
+    """
     concerns: tuple[Concern, ...] = ()
     commits: tuple[RecordedCommit, ...] = ()
     builds: tuple[BuildNeeds, ...] = ()

@@ -143,7 +143,8 @@ class RequirementsPlanner:
         Like an old pip, the resolver repairs invalid requirements such as `rug>=1.0.*`. uv, and pip
         from 24.1 on, skip a release that has one.
         """
-        lenient = strict = self._for_all_pips(install)
+        lenient = self._for_all_pips(install)  # It may have releases with repaired requirements.
+        strict = lenient  # Each round excludes such releases and solves again, until none is left.
         for _ in range(MAX_AMENDMENTS):
             refused = [pin for pin in strict.pins if pin.record.repaired]
             if not refused:
@@ -157,6 +158,7 @@ class RequirementsPlanner:
             strict = self._for_all_pips(install)
             if not strict.is_solved:
                 break
+        # No solution without such releases was found, so only an old pip can install this.
         doubts = (
             uncertain(
                 f"{pin.name} {pin.version} needs a pip before 24.1, because it has the invalid"
@@ -201,6 +203,7 @@ class RequirementsPlanner:
         wanted = followed.wanted(pins)
         required = {requirement.name for requirement in (*wanted, *install.repositories)}
         concerns = [result for result in results if isinstance(result, Concern)]
+        # The loop has followed all git URLs. What is left has another kind of URL, such as a path.
         concerns += (unsolved(not_fetched(requirement.url)) for requirement in not_followed)
         plan = followed.plan + Plan(
             packages=tuple(map(self._package_of, pins)),
@@ -302,7 +305,7 @@ def _doubts_about_hashes(wanted: Requirements, pins: Sequence[Pin]) -> Iterator[
 def _doubts_about_uv_pip(
     wanted: Requirements, pins: Sequence[Pin], installer: Installer
 ) -> Iterator[Concern]:
-    """Yield a doubt for each of pip's choices that the settings of uv do not allow."""
+    """Yield a doubt for each setting or limit with which `uv pip` may choose unlike pip."""
     kind = ConcernKind.UNCERTAIN if installer is Installer.UV_PIP else ConcernKind.OTHER_TOOL
     versions = {pin.name: pin.version for pin in pins}
     remedy = "for `uv pip`, name the result of `uv pip compile` instead"
@@ -344,8 +347,10 @@ def _needed_elsewhere(
             yield requirement.name
     # The lock file must also hold for the oldest Python of the project, which a pin for this one
     # may not support.
-    project_pythons = RequiresPython.parse(wanted.universal).oldest_and_newest
-    oldest = project_pythons[0] if wanted.universal and project_pythons else target.python
+    oldest = target.python
+    # "" means that the project allows any Python. Then only the target's is checked.
+    if wanted.universal and (bounds := RequiresPython.parse(wanted.universal).oldest_and_newest):
+        oldest = bounds[0]
     for pin in pins:
         if not RequiresPython.parse(pin.record.requires_python).includes(oldest):
             yield f"an older {pin.name}"

@@ -31,7 +31,7 @@ _PROSE_SUFFIXES = frozenset({".md", ".rst"})
 
 
 def build_inputs(folder: Path) -> list[Path]:
-    """Return the files in and below a project's folder that its build files name."""
+    """Return the paths that a project's build files name, and those that these include."""
     build_files = [folder / name for name in BUILD_FILES]
     # setup.py may import a module beside it, which names further files. So that is searched too.
     build_files += [

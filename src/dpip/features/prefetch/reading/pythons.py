@@ -55,10 +55,10 @@ def search_file(path: Path, pattern: str) -> str | None:
     return None
 
 
-def in_version_file(folder: Path, pattern: str = VERSION_LINE_PATTERN) -> str | None:
-    """Return the version in the nearest .python-version of a repository, if there is one."""
+def in_version_file(folder: Path) -> str | None:
+    """Return the version in the nearest .python-version of a repository that has a version."""
     for parent in _folders_up_to_repository(folder):
-        if version := search_file(parent / VERSION_FILE, pattern):
+        if version := search_file(parent / VERSION_FILE, VERSION_LINE_PATTERN):
             return version
     return None
 
@@ -71,7 +71,8 @@ def _folders_up_to_repository(folder: Path) -> list[Path]:
 
 def other_implementation(folder: Path) -> str | None:
     """Return a name such as "pypy" if a project's .python-version begins with one."""
-    return in_version_file(folder, r"\A(?:#.*\n|\s)*(pypy|graalpy|pyodide)")
+    match = re.match("pypy|graalpy|pyodide", _nearest_request(folder))
+    return match[0] if match else None
 
 
 def unsupported_request(folder: Path) -> str | None:
@@ -80,10 +81,15 @@ def unsupported_request(folder: Path) -> str | None:
     dpip and uv agree on plain versions, and both pass over the names of pyenv's environments. For
     these, and without such a file, the result is None.
     """
-    lines = (line.strip() for line in _lines_of_nearest_version_file(folder))
-    request = next((line for line in lines if line and not line.startswith("#")), "")
+    request = _nearest_request(folder)
     is_understood = re.fullmatch(_PLAIN_REQUEST, request) or re.fullmatch(_PYENV_NAME, request)
     return None if is_understood else ascii(request[:40])
+
+
+def _nearest_request(folder: Path) -> str:
+    """Return the first request in the nearest .python-version; "" asks for no certain Python."""
+    lines = (line.strip() for line in _lines_of_nearest_version_file(folder))
+    return next((line for line in lines if line and not line.startswith("#")), "")
 
 
 def _lines_of_nearest_version_file(folder: Path) -> list[str]:

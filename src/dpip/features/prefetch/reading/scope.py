@@ -115,8 +115,13 @@ def _mention_unaffected(tasks: Sequence[InstallTask], selection: PartSelection) 
             f"note: these default groups still go along: {printable(short_list(sorted(groups)))};"
             " --no-group NAME leaves one out\n"
         )
-    whole = (task.project for task in tasks if not (task.needs.choice or _is_unreadable(task)))
-    if paths := sorted({str(project) for project in whole if not project.requirement}):
+    unaffected = set()
+    for task in tasks:
+        is_taken_whole = not task.needs.choice and not _is_unreadable(task)
+        is_file = not task.project.requirement  # Otherwise it is a value of --with.
+        if is_taken_whole and is_file:
+            unaffected.add(str(task.project))
+    if paths := sorted(unaffected):
         sys.stderr.write(
             f"note: {printable(' '.join(selection.options()))} does not apply to"
             f" {printable(short_list(paths))}; to leave out a file, name the others as arguments\n"

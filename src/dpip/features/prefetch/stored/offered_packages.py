@@ -50,7 +50,7 @@ class IndexOrder(NamedTuple):
     """Whether the order is certain. It is not if either pip or `uv pip` may install the file."""
 
     def searching_all(self, names: Iterable[str]) -> IndexOrder:
-        """Return this order, but with the supplemental indexes also asked for `names`."""
+        """Return this order, with later indexes asked for `names` even if an earlier has them."""
         return self._replace(rule=replace(self.rule, search_all=self.rule.search_all.union(names)))
 
 
@@ -101,18 +101,25 @@ class OfferedPackages:
         pinned = self.pinned_hashes.get(name, frozenset())
         if source:
             return self.stored.answering(self.stored.index_at(source), name).project(name, pinned)
-        by_url = self.stored.urls
-        from_indexes: ProjectPage | UnavailableFact = not_stored(name)
-        # The files of snapshots count even with --no-index, and are found on the indexes' pages.
-        if not self.order.has_only_links or by_url.in_snapshots(name):
-            # Stored pages take no request, so the supplemental indexes are read too, as the last.
-            order = self.order.searching_all([name] if self.order.rule.supplemental else [])
-            offered = OfferedPackages(self.stored, order)
-            from_indexes = offered._merged(name, lambda index: index.project(name, pinned))
-        linked = (file for url in self.order.link_pages for file in by_url.links_on(url) or ())
-        stored = by_url.stored_among(file for file in linked if is_file_of(file.filename, name))
+        from_indexes = self._on_indexes(name, pinned)
+        urls = self.stored.urls
+        links = (file for url in self.order.link_pages for file in urls.links_on(url) or ())
+        stored_links = urls.stored_among(file for file in links if is_file_of(file.filename, name))
         page = from_indexes if isinstance(from_indexes, ProjectPage) else None
-        return linked_project(name, stored, page) or from_indexes
+        # Without a page or a linked file, `from_indexes` says why the project is unavailable.
+        return linked_project(name, stored_links, page) or from_indexes
+
+    def _on_indexes(self, name: str, pinned: frozenset[str]) -> ProjectPage | UnavailableFact:
+        """Return a project with the stored files of its indexes, without those of --find-links."""
+        # The files of snapshots count even with --no-index, and are found on the indexes' pages.
+        if self.order.has_only_links and not self.stored.urls.in_snapshots(name):
+            return not_stored(name)
+        order = self.order
+        if order.rule.supplemental:
+            # Stored pages take no request, so the supplemental indexes are read too, as the last.
+            order = order.searching_all([name])
+        offered = OfferedPackages(self.stored, order)
+        return offered._merged(name, lambda index: index.project(name, pinned))
 
     def dependencies(self, file: CandidateFile) -> Dependencies | UnavailableFact:
         """Return the dependencies of a stored file, without building it."""
