@@ -132,7 +132,7 @@ def test_a_block_knows_the_projects_of_other_servers(team: PostgresTeam) -> None
     team.publish(old)
     old.stop()
     said = team.attempt("new", "block", "lamp", "acme", "lmap", "--why", "steals keys").stderr
-    assert said == "warning: this node has never seen lmap; is it misspelt?\n"
+    assert said == "warning: this node does not know lmap; is it misspelt?\n"
 
 
 @pytest.mark.full_except("release")

@@ -162,7 +162,7 @@ def test_a_place_that_pip_would_lack_is_named(resolve: Resolve, option: str) -> 
             place, emit = "wheels", "emit-find-links"
         command = f"desk {option} {place}"
         assert (
-            f"name {place}, so pip will look for desk elsewhere; add --{emit}"
+            f"name {place}, so pip may look for desk elsewhere; add --{emit}"
             in resolve(command).err
         )
         out, err = resolve(f"{command} --{emit}")

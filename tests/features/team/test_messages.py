@@ -209,7 +209,7 @@ def test_doctor_fails_while_pip_bypasses_the_team_for_the_old_index(
         assert dpip("join", "--no-setup", invitation(server)).returncode == 0
         done = dpip("doctor", DPIP_PORT="0")
         assert done.returncode == 1
-        assert "problem: plain pip bypasses the team's" in done.stdout
+        assert "problem: plain pip may bypass the team's" in done.stdout
 
         assert dpip("setup").returncode == 0
         after = in_new_shell(*DPIP, "doctor")

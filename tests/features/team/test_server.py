@@ -46,7 +46,7 @@ def test_block_takes_several_names_and_warns_of_unknown_ones(
     assert command(tmp_path, "rules", "--json") == []
     capsys.readouterr()
     command(tmp_path, "block", "requests >= 1.1, <1.3", "dmeo==1.1", "--why", "malware")
-    assert capsys.readouterr().err == "warning: this node has never seen dmeo; is it misspelt?\n"
+    assert capsys.readouterr().err == "warning: this node does not know dmeo; is it misspelt?\n"
     assert main(["block", "--undo", "requests", "--home", str(tmp_path)]) == 2
     assert "as it was made: 'requests<1.3,>=1.1'" in capsys.readouterr().err
     command(tmp_path, "block", "--undo", "requests<1.3,>=1.1")

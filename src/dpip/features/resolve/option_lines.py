@@ -216,6 +216,6 @@ def _warning(place: str, names: list[str], option: str) -> str:
     if others:
         packages += f" and {len(others)} more"
     return (
-        f"the output does not name {without_credentials(place)}, so pip will look for {packages}"
+        f"the output does not name {without_credentials(place)}, so pip may look for {packages}"
         f" elsewhere; add {option}, or name it in an input file"
     )

@@ -375,7 +375,7 @@ def examine_index(loaded: Settings) -> DoctorReport:
     has_failed = has_other_index and not pip.uses_node
     if not pip.uses_node:
         level = "problem" if has_failed else "warning"
-        lines.append(f"{level}: plain pip bypasses the team's blocks and private names")
+        lines.append(f"{level}: plain pip may bypass the team's blocks and private names")
     return DoctorReport({"has_other_index": has_other_index}, lines, failed=has_failed)
 
 

@@ -143,10 +143,8 @@ def _hints(
         elif not any(pin.name in names and _is_too_old(pin) for pin in outcome.pins):
             versions = [pin.version for pin in outcome.pins if pin.name == change.name]
             which = f", with {change.name} {' and '.join(versions)}" if versions else ""
-            is_question = change.text.endswith("?")
-            yield (
-                change.text if is_question else f"{change.text}: {together}this resolves it{which}"
-            )
+            result = "" if change.is_question else f": {together}this resolves it{which}"
+            yield change.text + result
 
 
 def _is_too_old(pin: Pin) -> bool:

@@ -42,7 +42,7 @@ def why_held_back(provider: IndexProvider, decided: Mapping[Package, Versions], 
         reasons.append("the lowest versions are preferred")
     elif not reasons and universe.text(chosen) in candidates.request.preferences.get(name, ()):
         reasons.append("its earlier pin is kept")
-    listed = "; ".join(dict.fromkeys(reasons)) or "its dependencies conflict with other pins"
+    listed = "; ".join(dict.fromkeys(reasons)) or "its dependencies may conflict with other pins"
     return f"{universe.text(newest)} is not taken: {listed}"
 
 

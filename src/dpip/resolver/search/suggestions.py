@@ -37,6 +37,8 @@ class Change(NamedTuple):
     text: str
     is_useful: bool = False
     """Whether index pages alone speak for the change."""
+    is_question: bool = False
+    """Whether `text` is a whole question, to which nothing can be added."""
 
 
 def changes(request: ResolveRequest, bounds: tuple[Bound, ...], facts: Facts) -> Iterator[Change]:
@@ -80,9 +82,8 @@ def _with_similar_name(request: ResolveRequest, bound: Bound) -> Iterator[Change
             meant = replace(given, requirement=replace(given.requirement, name=name))
             changed = (*request.requirements[:place], meant, *request.requirements[place + 1 :])
             text = f"did you mean {name} ({given.origin})?"
-            yield Change(
-                request=replace(request, requirements=changed), name=name, text=text, is_useful=True
-            )
+            other = replace(request, requirements=changed)
+            yield Change(other, name, text, is_useful=True, is_question=True)
 
 
 def _with_other_python(

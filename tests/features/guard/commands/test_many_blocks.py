@@ -71,6 +71,6 @@ def test_each_name_and_each_note_is_said_once(tmp_path: Path) -> None:
     assert blocked == ["Blocked a-b", "Blocked c"]
     assert reach.startswith("No node is running")
     assert copies.endswith("`dpip rules who-has PACKAGE`.")
-    assert "warning: this node has never seen a-b, c; are they misspelt?\n" in done.stderr
+    assert "warning: this node does not know a-b, c; are they misspelt?\n" in done.stderr
     assert dpip("block", "--undo", "c", "C", *home).stdout.count("Unblocked") == 1
     assert len(json.loads(dpip("rules", "--log", "--json", *home).stdout)) == 3

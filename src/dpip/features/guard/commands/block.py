@@ -200,7 +200,7 @@ def _warn_of_unknown(subjects: Sequence[Subject], databases: Databases) -> None:
     names = dict.fromkeys(each.name for each in subjects if each.name)
     if unknown := [x for x in names if x not in routed and not _is_known(x, databases)]:
         question = "is it misspelt?" if len(unknown) == 1 else "are they misspelt?"
-        sys.stderr.write(f"warning: this node has never seen {', '.join(unknown)}; {question}\n")
+        sys.stderr.write(f"warning: this node does not know {', '.join(unknown)}; {question}\n")
 
 
 def _is_known(name: str, databases: Databases) -> bool:
