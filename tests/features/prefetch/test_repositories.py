@@ -428,7 +428,7 @@ def test_uv_would_lock_what_a_repository_needs_elsewhere(
     site: Site, marker: str, lines: str
 ) -> None:
     line = f"lamp @ {commit_lamp(site, lines)}{marker}"
-    Path("pyproject.toml").write_text(f"[project]\ndependencies = ['saw', '{line}']")
+    Path("pyproject.toml").write_text(f"[project]\ndependencies = ['saw', '{line}']\n[tool.uv]")
     assert "there is no lock file" in dpip("prefetch", "pyproject.toml").stdout
 
 

@@ -179,7 +179,8 @@ def test_the_printed_lines_install_from_the_file_alone(
     machine.write({"requirements.txt": "lamp"})
     said = machine.dpip("snapshot", "create", "-o", "a.car", "--include-private").stderr
     assert re.search(
-        r"requirements.txt: stored for Python \S+ \(from .venv\) on .*: 1 file\n", said
+        r"requirements.txt: stored for Python \S+ \(from the active environment\) on .*: 1 file\n",
+        said,
     )
     assert "complete" not in said
     lines = said[said.index("  (\n") : said.index("  )\n") + 4]
