@@ -48,12 +48,16 @@ class PythonSearch(NamedTuple):
     """The environments that the tool reuses only if it would choose their Python anyway."""
 
 
+def has_python_search(tool: Tool) -> bool:
+    """Return whether dpip knows where a tool looks, and so `python_search` accepts it."""
+    return tool in _SEARCHES
+
+
 def python_search(
     tool: Tool, folder: Path, active: Path | None, environ: Mapping[str, str]
 ) -> PythonSearch:
     """Return where a tool looks for the project in a folder. `active` is the active environment."""
-    searches = {POETRY: _of_poetry, PDM: _of_pdm, PIPENV: _of_pipenv}
-    return searches[tool](folder.resolve(), active, environ)
+    return _SEARCHES[tool](folder.resolve(), active, environ)
 
 
 def _of_poetry(folder: Path, active: Path | None, environ: Mapping[str, str]) -> PythonSearch:
@@ -174,3 +178,6 @@ def _matching(parent: Path, pattern: str) -> tuple[Path, ...]:
         return tuple(parent.glob(pattern))
     except (OSError, ValueError):  # A stranger's settings may name anything as the folder.
         return ()
+
+
+_SEARCHES = {POETRY: _of_poetry, PDM: _of_pdm, PIPENV: _of_pipenv}

@@ -40,7 +40,7 @@ from dpip.features.prefetch.reading.pythons import (
     shown_path,
     whole_version,
 )
-from dpip.projects.environments import python_search
+from dpip.projects.environments import has_python_search, python_search
 from dpip.projects.files import repository_of
 from dpip.projects.uv import python_preference, root_folder, script_of
 from dpip.projects.without_builds import working_directory
@@ -100,7 +100,7 @@ class Pythons:
         allowed = projects.read(path).python
         if tool is UV:
             found = self._for_uv(path, allowed)
-        elif tool.project_file:
+        elif has_python_search(tool):
             found = self._for_project_tool(path, tool, allowed)
         else:
             found = self._for_pip(path, allowed, is_named=is_named)
@@ -247,7 +247,7 @@ class Pythons:
         if tool is UV:
             name = self._environ.get("UV_PROJECT_ENVIRONMENT") or VENV
             return self._in_environments([root_folder(folder) / name])
-        if tool.project_file:
+        if has_python_search(tool):
             search = python_search(tool, folder, self._active_folder, self._environ)
             return self._in_environments(search.environments)
         local = [parent / VENV for parent in _folders_of_installs(path, is_named=is_named)]
